@@ -413,7 +413,11 @@ mod tests {
         {
             let (stream, bytes) = (LogStream::Stdout, text.into());
             let mark = Mark::default();
-            part.push(&LinePart { stream, begins, written_at_ms, mark, bytes }, true, false);
+            part.push(
+                &LinePart { stream, begins, is_cut: false, written_at_ms, mark, bytes },
+                true,
+                false,
+            );
         }
         let all = String::from_utf8(part.data).unwrap();
         assert_eq!(all, "- old\n2023-11-14T22:13:20.123Z abc\n");
@@ -454,6 +458,32 @@ mod tests {
             }
             assert_eq!(String::from_utf8(text).unwrap(), expected, "{guess}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn copy_of_a_pod_log_is_masked() {
+        let dir = tempfile::tempdir().unwrap();
+        let limits = guard::spec::LogLimits { file_bytes_max: 16, files_max: 3 };
+        let mut file =
+            guard::logs::RotatedLog::open(dir.path(), LogStream::Stdout, &limits).unwrap();
+        file.append(b"it is now open-sesame\n", 1);
+        let copy = crate::driver::pods::PodLog { folder: dir.path().to_owned(), follower: None };
+        let (host, (out, mut sent)) = (FakeHost::new(), mpsc::channel(8));
+        let sender = LogSender {
+            config: LogSendConfig { part_bytes: 1_000 },
+            driver: Arc::new(host.driver()),
+            clock: Arc::new(FixedClock),
+            job: naming::job_id(&key()).unwrap(),
+            out,
+            asked: v1::LogRequest::default(),
+        };
+        let masks = StreamMasks::by(Mask::of(&[Secret::new(b"open-sesame".to_vec())]));
+        Box::pin(sender.send_from(copy, masks)).await.unwrap();
+        let mut text: Vec<u8> = Vec::new();
+        while let Ok(LogItem::Part(part)) = sent.try_recv() {
+            text.extend(part.data);
+        }
+        assert_eq!(String::from_utf8(text).unwrap(), "it is now ***\n");
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,6 +3,10 @@
 //! The output arrives in pieces that may end anywhere, so bytes that could begin a value are held back. The result does not
 //! depend on the pieces: a reader that connects again skips what it has by counting bytes. No hidden text has a line break,
 //! so a reader may begin at any line.
+//!
+//! A line may begin within a value: another writer's line came between two writes, or a rotation has deleted the beginning.
+//! So the tail of a value is hidden at the start of a line. Other fragments stay, because a reader who can make the job print
+//! guesses would learn a value with a known beginning byte by byte.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,6 +22,8 @@ const BYTES_MIN: usize = 4;
 const ANY_BYTES_MIN: usize = 8;
 /// A password inside a value is at most this long.
 const INNER_BYTES_MAX: usize = 256;
+/// Most bytes of all tails of one mask, which grow with the square of a value's length.
+const TAILS_BYTES_MAX: usize = 256 << 10;
 const MASK: &[u8] = b"***";
 
 /// The texts to hide, by their first bytes.
@@ -27,6 +33,8 @@ type Texts = BTreeMap<[u8; BYTES_MIN], BTreeSet<Vec<u8>>>;
 #[derive(Clone)]
 pub struct Mask {
     texts: Arc<Texts>,
+    /// The texts that are hidden only at the start of a line.
+    tails: Arc<Texts>,
     /// For each byte, whether a text begins with it.
     begins: [bool; 256],
     /// Length of the longest text.
@@ -34,6 +42,8 @@ pub struct Mask {
     held: Vec<u8>,
     /// Number of next bytes that belong to the last `***`.
     covered: usize,
+    /// Whether the held bytes continue a line.
+    in_line: bool,
 }
 
 /// Whether a key or a variable is named like a password.
@@ -165,7 +175,8 @@ impl Mask {
                 }
             }
         }
-        Self { texts: Arc::new(texts), begins, reach, held: Vec::new(), covered: 0 }
+        let (tails, texts) = (Arc::new(tails_of(&texts)), Arc::new(texts));
+        Self { texts, tails, begins, reach, held: Vec::new(), covered: 0, in_line: false }
     }
 
     /// The most bytes that one value takes; 0 if there is nothing to hide.
@@ -182,8 +193,9 @@ impl Mask {
         let in_line = before.iter().rev().take(self.reach).take_while(|byte| **byte != b'\n');
         let (mut shown, mut hidden_until, mut is_hidden) = (Vec::new(), 0, false);
         for (at, &byte) in text.iter().enumerate().skip(before.len() - in_line.count()) {
-            if self.begins[usize::from(byte)] {
-                hidden_until = (at + self.hidden_at(&text[at..]).0).max(hidden_until);
+            let continues = at > 0 && text[at - 1] != b'\n';
+            if self.begins[usize::from(byte)] || !continues {
+                hidden_until = (at + self.hidden_at(&text[at..], continues).0).max(hidden_until);
             }
             if at < from {
                 continue;
@@ -215,8 +227,8 @@ impl Mask {
     fn show(&mut self, is_end: bool) -> Vec<u8> {
         let (mut shown, mut at) = (Vec::with_capacity(self.held.len()), 0);
         while let Some(&byte) = self.held.get(at) {
-            if self.begins[usize::from(byte)] {
-                let (length, is_open) = self.hidden_at(&self.held[at..]);
+            if self.begins[usize::from(byte)] || !self.in_line {
+                let (length, is_open) = self.hidden_at(&self.held[at..], self.in_line);
                 if is_open && !is_end {
                     break;
                 }
@@ -229,28 +241,58 @@ impl Mask {
                 0 => shown.push(byte),
                 _ => self.covered -= 1,
             }
+            self.in_line = byte != b'\n';
             at += 1;
         }
         self.held.drain(..at);
         shown
     }
 
-    /// The number of bytes to hide at the start of `rest`, and whether more bytes could change that.
-    fn hidden_at(&self, rest: &[u8]) -> (usize, bool) {
-        let Some(first) = rest.first_chunk::<BYTES_MIN>() else {
-            let mut lowest = [0; BYTES_MIN];
-            lowest[..rest.len()].copy_from_slice(rest);
-            return (
-                0,
-                self.texts.range(lowest..).next().is_some_and(|(text, _)| text.starts_with(rest)),
-            );
-        };
-        let texts = || self.texts.get(first).into_iter().flatten();
-        if texts().any(|text| text.len() > rest.len() && text.starts_with(rest)) {
-            return (rest.len(), true);
-        }
-        (texts().filter(|text| rest.starts_with(text)).map(Vec::len).max().unwrap_or(0), false)
+    /// As [`match_at`], for all that is hidden at this place of a line.
+    fn hidden_at(&self, rest: &[u8], in_line: bool) -> (usize, bool) {
+        let whole = match_at(&self.texts, rest);
+        let tail = if in_line { (0, false) } else { match_at(&self.tails, rest) };
+        (whole.0.max(tail.0), whole.1 || tail.1)
     }
+}
+
+/// The number of bytes to hide at the start of `rest`, and whether more bytes could change that.
+fn match_at(texts: &Texts, rest: &[u8]) -> (usize, bool) {
+    let Some(first) = rest.first_chunk::<BYTES_MIN>() else {
+        let mut lowest = [0; BYTES_MIN];
+        lowest[..rest.len()].copy_from_slice(rest);
+        return (0, texts.range(lowest..).next().is_some_and(|(text, _)| text.starts_with(rest)));
+    };
+    let candidates = || texts.get(first).into_iter().flatten();
+    if candidates().any(|text| text.len() > rest.len() && text.starts_with(rest)) {
+        return (rest.len(), true);
+    }
+    (candidates().filter(|text| rest.starts_with(text)).map(Vec::len).max().unwrap_or(0), false)
+}
+
+/// The tails of passwords and keys, those of the shortest first. URLs and settings have none: their ends can be guessed,
+/// and the passwords in them are texts of their own.
+fn tails_of(texts: &Texts) -> Texts {
+    let mut words: Vec<&Vec<u8>> = texts.values().flatten().collect();
+    words.retain(|text| {
+        let mut unpadded = text.iter().rev().skip_while(|byte| **byte == b'=');
+        unpadded.all(|byte| !b" \t:=\"".contains(byte))
+    });
+    words.sort_by_key(|word| word.len());
+    let (mut tails, mut bytes) = (Texts::new(), 0);
+    for word in words {
+        for length in ANY_BYTES_MIN..word.len() {
+            bytes += length;
+            if bytes > TAILS_BYTES_MAX {
+                return tails;
+            }
+            let tail = &word[word.len() - length..];
+            if let Some(first) = tail.first_chunk::<BYTES_MIN>() {
+                tails.entry(*first).or_default().insert(tail.to_vec());
+            }
+        }
+    }
+    tails
 }
 
 #[cfg(test)]
@@ -346,6 +388,41 @@ mod tests {
             let text = String::from_utf8(both).unwrap().replace("***", "");
             assert!(["<>\n", "<0>\n", "<01>\n", "<012>\n"].contains(&text.as_str()), "{text}");
         }
+    }
+
+    #[test]
+    fn tail_is_hidden_only_at_the_start_of_a_line_and_not_that_of_a_url() {
+        let values: [&[u8]; 1] = [b"postgres://app:open-sesame-now@db/inventory"];
+        let text = b"open-other\nsesame-now!\ninventory has sesame-now\n";
+        assert_eq!(masked(&values, text), "open-other\n***!\ninventory has sesame-now\n");
+    }
+
+    /// Only the value has capital letters.
+    #[test]
+    fn value_in_two_writes_is_hidden_and_so_is_its_tail_after_another_line() {
+        let capitals = |text: &[u8]| text.iter().filter(|byte| byte.is_ascii_uppercase()).count();
+        let cases = (proptest::collection::vec(b'A'..=b'Z', 8..32), 0..32_usize, 0..48_usize);
+        let result = proptest::test_runner::TestRunner::deterministic().run(&cases, |case| {
+            let (value, split, cut) = case;
+            let (head, tail) = value.split_at(split % value.len());
+            let mask = Mask::of(&[Secret::new(value.clone())]);
+            let whole = [&b"is "[..], head, tail, &b" now\n"[..]].concat();
+            assert_eq!(masked(&[&value[..]], &whole), "is *** now\n");
+            let records =
+                [mask.part(&whole[..cut % whole.len()], 0), mask.part(&whole, cut % whole.len())];
+            assert!(capitals(&records.concat()) < BYTES_MIN);
+
+            let shown_max = if tail.len() < ANY_BYTES_MIN { tail.len() } else { 0 };
+            let first = [&b"is "[..], head, &b"other\n"[..]].concat();
+            for before in [&first[..], &b""[..]] {
+                let broken = [before, tail, &b" now\n"[..]].concat();
+                let followed = masked(&[&value[..]], &broken);
+                assert!(capitals(followed.lines().next_back().unwrap().as_bytes()) <= shown_max);
+                assert!(capitals(&mask.part(&broken, before.len())) <= shown_max);
+            }
+            Ok(())
+        });
+        result.unwrap();
     }
 
     #[test]

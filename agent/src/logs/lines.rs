@@ -74,6 +74,8 @@ pub(super) struct LinePart {
     pub(super) stream: LogStream,
     /// Whether it begins a line.
     pub(super) begins: bool,
+    /// Whether it is the line break in place of an end that was deleted.
+    pub(super) is_cut: bool,
     /// Milliseconds since 1970; `None` if unknown.
     pub(super) written_at_ms: Option<u64>,
     /// The place of both streams before it.
@@ -197,7 +199,7 @@ impl StreamReader {
         if std::mem::take(&mut self.is_cut) {
             self.in_line = false;
             let bytes = Bytes::from_static(b"\n");
-            return LinePart { stream, begins: false, written_at_ms, mark, bytes };
+            return LinePart { stream, begins: false, is_cut: true, written_at_ms, mark, bytes };
         }
         let rest = self.bytes.slice(self.taken..);
         let end = rest.iter().position(|byte| *byte == b'\n');
@@ -205,7 +207,7 @@ impl StreamReader {
         self.taken += bytes.len();
         self.pass_times();
         let begins = !std::mem::replace(&mut self.in_line, end.is_none());
-        LinePart { stream, begins, written_at_ms, mark, bytes }
+        LinePart { stream, begins, is_cut: false, written_at_ms, mark, bytes }
     }
 }
 
@@ -593,6 +595,23 @@ mod tests {
             folder.write(stream, text, 1);
             assert_eq!(folder.sieved(&mut lines, &mut sieve).await.0, shown);
         }
+    }
+
+    #[tokio::test]
+    async fn rotation_reveals_neither_end_of_a_followed_secret() {
+        let folder = Folder::new(16, 1_000, Vec::new());
+        let mask = identity::Mask::of(&[identity::Secret::new(b"open-sesame-now".to_vec())]);
+        let masks = crate::logs::masked::StreamMasks::by(mask);
+        let search = Search { masks, ..Search::default() };
+        let selection = LogSelection { follow: true, ..all() };
+        let mut lines = LineReader::search(&folder, &selection, &search).await.unwrap();
+        let mut sieve = Sieve::new(&search);
+        folder.write(Stdout, "it is open-sesam", 1);
+        assert_eq!(folder.sieved(&mut lines, &mut sieve).await.0, "it is ");
+        // The first 16 bytes are the second file, which is deleted with the first.
+        let dots = ".".repeat(30);
+        folder.write(Stdout, &format!("e-now and open-sesame-now{dots}\n"), 2);
+        assert_eq!(folder.sieved(&mut lines, &mut sieve).await.0, format!("***\n***{dots}\n"));
     }
 
     #[tokio::test]

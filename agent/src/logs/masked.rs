@@ -39,7 +39,10 @@ impl StreamMasks {
         {
             *mask = present;
         }
-        LinePart { bytes: mask.push(&piece.bytes).into(), ..piece }
+        // The deleted bytes may have completed a value.
+        let mut bytes = if piece.is_cut { mask.finish() } else { Vec::new() };
+        bytes.extend(mask.push(&piece.bytes));
+        LinePart { bytes: bytes.into(), ..piece }
     }
 
     /// The pieces that were held back.
@@ -47,6 +50,7 @@ impl StreamMasks {
         self.streams.into_iter().map(|(stream, mut mask)| LinePart {
             stream,
             begins: false,
+            is_cut: false,
             written_at_ms: None,
             mark: Mark::default(),
             bytes: mask.finish().into(),
