@@ -184,6 +184,8 @@ struct JoinRequest {
     is_internal: bool,
     /// Whether it gets only its loopback interface.
     is_disabled: bool,
+    /// Whether it shares the TCP ports of 127.0.0.1 with the host.
+    shares_loopback: bool,
     name_servers: Vec<String>,
     ports: Vec<HostPort>,
     /// Whether it reads lines for the job's log. Earlier releases take any data for the network guard's death.

@@ -9,10 +9,7 @@ use crate::{
     yaml::Node,
 };
 use api::{
-    convert::{
-        package::{application_to_proto, to_proto},
-        schedule::DraftSchedule,
-    },
+    convert::{package::application_to_proto, schedule::DraftSchedule},
     schedule::line::has_same_days,
     v1::{self, document::Draft},
 };
@@ -71,6 +68,17 @@ pub(crate) fn keep_days(tree: &Node, present: &Present, draft: &mut v1::Document
     }
 }
 
+/// Gives the containers of a package their default networks, for a draft that no manifest describes.
+pub fn fill_networks(state: &State, draft: &mut v1::PackageDraft) {
+    if let Ok(Key::Package(tenant, name, version)) =
+        api::resource::parse("resource", &draft.resource)
+    {
+        let in_host_network =
+            network::set_defaults(state, &tenant, &name, &version, &mut draft.applications);
+        network::add_sidecars(state, &tenant, &mut draft.applications, &in_host_network);
+    }
+}
+
 fn fill_package(
     state: &State,
     spec: &Node,
@@ -82,16 +90,10 @@ fn fill_package(
         return Vec::new();
     };
     let own = stored(state, &tenant, name.as_str(), &version);
-    let versions = state.packages.range((tenant.clone(), name.clone(), String::new())..);
-    let versions = versions.take_while(|((of, package, _), _)| (of, package) == (&tenant, &name));
-    let newest =
-        versions.max_by_key(|(_, row)| row.meta.uid).map(|(_, row)| to_proto(&tenant, row));
+    let newest = network::newest(state, &tenant, &name);
     let written = spec.get("applications").map_or(&[][..], Node::items);
-    let in_host_network = match &own {
-        Some(own) => network::users_of_host(own),
-        None => network::kept_users_of_host(state, (&tenant, &name), newest.as_ref()),
-    };
-    let with_sidecars = network::with_sidecars(state, &tenant, &draft.applications);
+    let in_host_network =
+        network::set_defaults(state, &tenant, &name, &version, &mut draft.applications);
     let mut warnings = Vec::new();
     for (position, (application, written)) in draft.applications.iter_mut().zip(written).enumerate()
     {
@@ -105,13 +107,6 @@ fn fill_package(
         let before = before.and_then(|package| {
             package.applications.iter().find(|stored| stored.name == application.name)
         });
-        if !is_set(written.get("network"))
-            && !state.is_before(18)
-            && !in_host_network.contains(&application.name)
-            && !with_sidecars.contains(&application.name)
-        {
-            application.process.get_or_insert_default().network = Some(v1::Network::default());
-        }
         let mut filler =
             Filler { application, before, is_stored: own.is_some(), differences: Vec::new() };
         filler.fill(written, &image.unwrap_or_default());
@@ -119,9 +114,7 @@ fn fill_package(
         warnings.extend(warning(&draft.resource, &application.name, &differences));
     }
     // The log does this too. Here it makes the plan show the containers.
-    if let Some(all) = crate::deploy::completed(state, &tenant, &draft.applications) {
-        draft.applications = all;
-    }
+    network::add_sidecars(state, &tenant, &mut draft.applications, &in_host_network);
     let profiles = draft.catalog.iter_mut().flat_map(|catalog| &mut catalog.profiles);
     for (profile, written) in profiles.zip(spec.get("profiles").map_or(&[][..], Node::items)) {
         fill_limits(&mut profile.overrides, written, &draft.applications);

@@ -43,7 +43,7 @@ pub mod units;
 pub mod yaml;
 
 pub use change::{Change, Present};
-pub use defaults::ImageDefaults;
+pub use defaults::{ImageDefaults, fill_networks};
 pub use document::{
     ComposeField, Document, Errors, NamedPath, PathRole, documents, fill_content_versions,
 };

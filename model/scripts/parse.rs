@@ -195,7 +195,12 @@ fn agent(words: &mut ScriptWords) -> ParseResult<AgentCapabilities> {
     let (from, to) = range.split_once('-').ok_or("wants from-to")?;
     Ok(AgentCapabilities {
         feature_level: level(words, "level")?,
-        addresses: words.take("address").into_iter().collect(),
+        addresses: words
+            .take("address")
+            .iter()
+            .flat_map(|list| list.split(','))
+            .map(str::to_owned)
+            .collect(),
         port_from: from.parse()?,
         port_to: to.parse()?,
         paths: words.take("paths").map(|path| vec![path]).unwrap_or_default().into(),

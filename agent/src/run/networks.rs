@@ -12,7 +12,7 @@ impl<D: Disk> AgentLoop<D> {
     /// Saves the addresses that cluster-only ports accept. They outlast a reboot, because a site may start without its
     /// uplink.
     async fn save_cluster_addresses(&mut self) {
-        let text = serde_json::to_vec(&self.unsaved_cluster_addresses).unwrap_or_default();
+        let text = serde_json::json!(self.unsaved_cluster_addresses).to_string().into_bytes();
         let path = self.config.data.join(CLUSTER_ADDRESSES);
         match self.deps.disk.replace_file(&path, text.into()).await {
             Ok(()) => self.unsaved_cluster_addresses.clear(),

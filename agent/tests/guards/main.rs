@@ -118,6 +118,8 @@ const TESTS: &[Test] = &tests![
     pause::dump_stands_only_for_the_volumes_of_its_application,
     pause::dump_counts_only_if_its_command_succeeds,
     relay::unpublished_port_accepts_only_the_hosts_of_the_cluster,
+    relay::shared_loopback_joins_containers_and_host_but_not_the_site,
+    relay::earlier_network_guard_is_replaced_for_an_unpublished_port,
     relay::outward_connection_fails_as_the_real_one,
     relay::server_sees_its_client,
     relay::datagrams_keep_their_port_and_outlive_an_address,

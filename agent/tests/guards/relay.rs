@@ -6,15 +6,16 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use agent::driver::Driver;
 use agent::driver::conformance::{must, name};
 use guard::network::{HOST, HostPort, Member};
-use model::Network;
+use model::{Name, Network, PublishedPort};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::socket::{setsockopt, sockopt};
+use serde_json::json;
 
 use crate::fixture::{GuardedFixture, wait};
 use crate::network::{open, publishing, server, up};
@@ -111,6 +112,59 @@ pub(crate) async fn unpublished_port_accepts_only_the_hosts_of_the_cluster() {
     assert_eq!((ask().as_str(), site.run(ask).as_str()), ("cache", "ConnectionReset"));
     fs::write(fixture.path(guard::network::CLUSTER_ADDRESSES), r#"["198.51.100.2"]"#).unwrap();
     assert_eq!(site.run(ask), "cache");
+}
+
+pub(crate) async fn earlier_network_guard_is_replaced_for_an_unpublished_port() {
+    let Some(fixture) = open(&[]).await else { return };
+    // These two stand for the process and the socket of a network guard of 0.17.
+    let mut earlier = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+    let folder = fixture.path("networks/acme+shop+all");
+    fs::create_dir_all(&folder).unwrap();
+    let folder = File::open(folder).unwrap();
+    let socket = tokio::net::UnixListener::bind(guard::control::short_path(&folder)).unwrap();
+    let greeting = json!({ "Ok": { "pid": earlier.id(), "is_rootless": false, "revision": 1 } });
+    let greeter = tokio::spawn(async move {
+        while let Ok((stream, _)) = socket.accept().await {
+            drop(writeln!(stream.into_std().unwrap(), "{greeting}"));
+        }
+    });
+
+    let mut spec = server(&fixture, "cache", Network::default());
+    let port = PublishedPort { cluster_only: true.into(), ..PublishedPort::default() };
+    spec.process.network.0.as_mut().unwrap().publish.insert(Name::new("http").unwrap(), port);
+    let protocol = model::Protocol::Tcp;
+    spec.published =
+        vec![HostPort { address: None, number: 8080, target: 80, protocol, cluster_only: true }];
+    up(&fixture, "cache", spec).await;
+    assert!(!earlier.wait().unwrap().success(), "the earlier guard was killed");
+    assert_eq!(outcome("tcp 127.0.0.1:8080"), "cache");
+    greeter.abort();
+}
+
+pub(crate) async fn shared_loopback_joins_containers_and_host_but_not_the_site() {
+    let Some(fixture) = open(&[]).await else { return };
+    let (site, of_host) = (Place::site(), TcpListener::bind("127.0.0.1:5432").unwrap());
+    let start = async |app: &str| {
+        let network = Network { host_loopback: true.into(), ..Network::default() };
+        let mut spec = server(&fixture, app, network);
+        // Both servers listen on port 80, which stays theirs.
+        let (number, protocol) = (8080 + u16::from(app == "api"), model::Protocol::Tcp);
+        spec.published =
+            vec![HostPort { address: None, number, target: 80, protocol, cluster_only: true }];
+        let guard = up(&fixture, app, spec).await.guard_pid;
+        Place(File::open(format!("/proc/{guard}/ns/net")).unwrap())
+    };
+    let (lead, sidecar) = (start("api").await, start("cache").await);
+    lead.connect("127.0.0.1:5432").unwrap().write_all(b"?").unwrap();
+    of_host.accept().unwrap().0.read_exact(&mut [0]).unwrap();
+
+    let cache = sidecar.listen("0.0.0.0:6379");
+    wait("the sidecar's port", || lead.connect("127.0.0.1:6379").is_ok()).await;
+    assert!(cache.accept().unwrap().1.ip().is_loopback());
+    let refused = site.connect("198.51.100.1:6379").unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
+    drop(cache);
+    wait("the end of the sidecar's port", || lead.connect("127.0.0.1:6379").is_err()).await;
 }
 
 pub(crate) async fn outward_connection_fails_as_the_real_one() {

@@ -100,7 +100,7 @@ pub fn document(of: &Command) -> Option<v1::Document> {
                 labels: named.labels,
                 annotations: named.annotations,
                 if_revision: named.if_revision,
-                applications: applications.iter().map(application_to_proto).collect(),
+                applications: applications.iter().map(with_stated_network).collect(),
                 catalog: catalog::to_proto(catalog),
             })
         }
@@ -200,6 +200,16 @@ fn cluster(draft: v1::ClusterDraft) -> FieldResult<Command> {
         return Err(resource::other_kind("resource", v1::Kind::Cluster));
     };
     Ok(Command::ApplyCluster { tenant, draft: parts.draft(name), spec })
+}
+
+/// An application for a draft, in which a container without a network would get the default.
+fn with_stated_network(application: &model::Application) -> v1::Application {
+    let mut stated = application_to_proto(application);
+    if application.driver == model::DriverKind::Container {
+        let host = v1::Network { host: true, ..Default::default() };
+        stated.process.get_or_insert_default().network.get_or_insert(host);
+    }
+    stated
 }
 
 fn package(draft: v1::PackageDraft) -> FieldResult<Command> {

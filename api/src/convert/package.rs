@@ -94,7 +94,10 @@ pub fn application_to_proto(application: &Application) -> v1::Application {
 ///
 /// # Errors
 /// `FIELD` at the first field that is missing or malformed.
-pub fn application_from_proto(application: v1::Application) -> FieldResult<Application> {
+pub fn application_from_proto(mut application: v1::Application) -> FieldResult<Application> {
+    if let Some(process) = &mut application.process {
+        process.network.take_if(|network| network.host);
+    }
     let on_disconnect = match application.on_disconnect {
         0 => OnDisconnect::default(),
         stated => policy_from_proto("on_disconnect", stated)?,

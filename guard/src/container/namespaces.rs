@@ -20,6 +20,11 @@ const OF_HOST: [&str; 4] = [
 
 /// The host name of a job's container, unless it has the host's.
 pub(super) fn own_hostname(spec: &JobSpec) -> Option<String> {
+    // A command for many hosts tells them apart by name.
+    let is_plain_task = spec.is_task() && spec.process.group.is_none();
+    if is_plain_task && spec.process.reaches_host_loopback() {
+        return Some(spec.process.container.hostname.0.clone()).filter(|name| !name.is_empty());
+    }
     // A migration must find its application under that name, and not itself in `/etc/hosts`.
     if let (Some(_), Some(Slot::Run(number))) = (&*spec.process.network, Slot::parse(&spec.slot)) {
         return Some(format!("task-{number}"));

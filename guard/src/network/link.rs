@@ -62,8 +62,10 @@ impl NetworkLink {
         let found =
             Member::of((&spec.tenant, &spec.deployment), (&spec.app, &spec.slot), &spec.process);
         let Some((name, member)) = found else { return Ok(None) };
-        // A network guard of an earlier release would leave these open to everybody.
-        let needs_newest = !network.networks.is_empty() || spec.process.has_cluster_ports();
+        // A network guard of an earlier release would ignore these settings.
+        let needs_newest = !network.networks.is_empty()
+            || *network.host_loopback
+            || spec.process.has_cluster_ports();
         let (stream, Greeting { pid, is_rootless, revision }) =
             greet_newest(&spec.lease.with_file_name(NETWORKS), &name, needs_newest)?;
         if is_rootless {
@@ -78,6 +80,7 @@ impl NetworkLink {
             namespace: 0,
             is_internal: network.internal || *network.disabled,
             is_disabled: *network.disabled,
+            shares_loopback: *network.host_loopback,
             name_servers: spec.process.container.dns.servers.clone(),
             ports: spec.published.clone(),
             takes_notes: true,

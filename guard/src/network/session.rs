@@ -50,6 +50,7 @@ pub(super) struct Peer {
     pub(super) gateway: Ipv4Addr,
     pub(super) namespace: Arc<File>,
     pub(super) is_internal: bool,
+    pub(super) shares_loopback: bool,
     /// Its `dns.servers`.
     pub(super) name_servers: Vec<String>,
     /// Separate bounds, so that clients of a published port cannot keep it from connecting outwards.
@@ -131,6 +132,12 @@ pub(super) async fn run(
         Ok(admitted) => admitted,
         Err(error) => return answer::<Attachment>(&mut stream, Err(&error.into())).await,
     };
+    if request.shares_loopback {
+        // Before the answer, so that the program's first connection finds the host's ports.
+        let mut loopback = tcp::SharedLoopback::new(network.clone(), peer.clone(), &request);
+        loopback.update().await;
+        listeners.spawn(loopback.follow());
+    }
     let attachment = if request.is_disabled {
         Attachment { address: Ipv4Addr::LOCALHOST, gateway: Ipv4Addr::LOCALHOST }
     } else {
@@ -192,6 +199,7 @@ async fn admit(network: &Arc<Network>, request: &JoinRequest, number: u64) -> io
         addresses,
         namespace,
         is_internal: request.is_internal,
+        shares_loopback: request.shares_loopback,
         name_servers: request.name_servers.clone(),
         inward: Traffic::new(),
         outward: Traffic::new(),

@@ -25,8 +25,10 @@ use super::server::{Network, RETRY, choose_source, inside};
 use super::session::Peer;
 
 mod liveness;
+mod loopback;
 mod outwards;
 
+pub(super) use loopback::SharedLoopback;
 pub(super) use outwards::relay_outwards;
 
 /// The size of a pipe: the most that an ordinary user may ask for.
@@ -101,7 +103,11 @@ pub(super) async fn relay_inwards(
             });
             continue;
         }
-        if let Some(owner) = Owner::new(peer.clone(), Direction::Inward) {
+        let Some(owner) = Owner::new(peer.clone(), Direction::Inward) else { continue };
+        if peer.shares_loopback && from.ip().is_loopback() {
+            let server = loopback::connect_to(peer.clone(), Direction::Inward, port.target);
+            tokio::spawn(relay(network.clone(), owner, client, server));
+        } else {
             let server = connect_as(network.clone(), network.appearance(&peer, from), to);
             tokio::spawn(relay(network.clone(), owner, client, server));
         }

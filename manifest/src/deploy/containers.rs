@@ -1,11 +1,12 @@
 //! Takes the containers of application images out of a package before an image is replaced, and puts those of the new
 //! images in afterwards. A setting that differs from the old image's default is the user's, and stays.
 
+use super::network::is_exposed;
 use api::{
     convert::package::{application_from_proto, application_to_proto},
     v1,
 };
-use model::{Application, Name, Rejection, State};
+use model::{Application, Name, PublishedPort, Rejection, State};
 
 /// The containers that were taken out of a package.
 #[derive(Default)]
@@ -54,7 +55,7 @@ pub(super) fn take(state: &State, tenant: &Name, applications: &mut Vec<v1::Appl
         if let [only] = rest.iter_mut().filter(is_member).collect::<Vec<_>>().as_mut_slice()
             && had_sidecars
             && only.name == lead.name
-            && only.process.network.is_none()
+            && only.process.reaches_host_loopback()
         {
             only.process.group.0 = None;
         }
@@ -90,6 +91,7 @@ impl Taken {
 
 /// A sidecar with the `new` defaults where it has the `old` ones.
 fn merged(mut own: Application, old: &Application, new: &Application) -> Application {
+    let earlier_ports = own.serving.ports.clone();
     macro_rules! follow {
         ($($($field:ident).+),+) => {$(
             if own.$($field).+ == old.$($field).+ {
@@ -102,6 +104,19 @@ fn merged(mut own: Application, old: &Application, new: &Application) -> Applica
     follow!(serving.probes.readiness, serving.probes.liveness);
     follow!(process.args, process.group, process.stop_after_ms, process.host_selector);
     follow!(process.failover_without_data);
+    if let Some(network) = &mut own.process.0.network.0 {
+        let ports = &own.serving.ports;
+        network.publish.retain(|name, _| ports.contains_key(name));
+        // The ports that the new image exposes are not for the site.
+        for (name, number) in ports {
+            let target = number.unwrap_or_default();
+            if is_exposed(name.as_str(), target.into()) && !earlier_ports.contains_key(name) {
+                let cluster_only = network.host_loopback.0.into();
+                let port = PublishedPort { target, cluster_only, ..PublishedPort::default() };
+                network.publish.insert(name.clone(), port);
+            }
+        }
+    }
     own.artifacts.extend(new.artifacts.clone());
     own.env.retain(|name, value| old.env.get(name) != Some(&*value));
     own.env = new.env.clone().into_iter().chain(own.env).collect();

@@ -3,6 +3,11 @@
 //! A new container gets a private network, and one that uses the host's keeps that. A port that only its image exposes is
 //! not published: it gets a free number on the host, which accepts only the cluster, so that routes and databases work.
 
+mod sidecars;
+
+pub(crate) use sidecars::add_sidecars;
+pub(super) use sidecars::{join_lead, settle_sidecars};
+
 use super::{invalid, stored};
 use api::v1;
 use model::{Name, Rejection, State};
@@ -33,55 +38,71 @@ fn network_of(application: &v1::Application) -> Option<&v1::Network> {
 }
 
 /// The containers of a package that use the host's network.
-pub(crate) fn users_of_host(package: &v1::Package) -> BTreeSet<String> {
+fn users_of_host(package: &v1::Package) -> BTreeSet<String> {
     let containers =
         package.applications.iter().filter(|own| own.driver() == v1::DriverKind::Container);
     containers.filter(|own| network_of(own).is_none()).map(|own| own.name.clone()).collect()
 }
 
 /// The containers that keep the host's network in a new version of a package: those of its deployed versions. A package
-/// that only other tenants deploy goes by its `newest` version.
-pub(crate) fn kept_users_of_host(
-    state: &State,
-    (tenant, package): (&Name, &Name),
-    newest: Option<&v1::Package>,
-) -> BTreeSet<String> {
+/// that only other tenants deploy goes by its newest version.
+fn kept_users_of_host(state: &State, (tenant, package): (&Name, &Name)) -> BTreeSet<String> {
     let specs = state.deployments_of(tenant).map(|row| &row.spec);
     let versions: BTreeSet<&String> =
         specs.filter(|spec| spec.package == *package).map(|spec| &spec.version).collect();
     if versions.is_empty() {
-        return newest.map(users_of_host).unwrap_or_default();
+        return newest(state, tenant, package).as_ref().map(users_of_host).unwrap_or_default();
     }
     let deployed =
         versions.into_iter().filter_map(|version| stored(state, tenant, package.as_str(), version));
     deployed.flat_map(|own| users_of_host(&own)).collect()
 }
 
-/// The sidecars and their leads. They reach each other on the loopback interface, so they default to the host's network.
-pub(crate) fn with_sidecars(
+/// The version of a package that was stored last.
+pub(crate) fn newest(state: &State, tenant: &Name, name: &Name) -> Option<v1::Package> {
+    let versions = state.packages.range((tenant.clone(), name.clone(), String::new())..);
+    let versions = versions.take_while(|((of, package, _), _)| (of, package) == (tenant, name));
+    let (_, row) = versions.max_by_key(|(_, row)| row.meta.uid)?;
+    Some(api::convert::package::to_proto(tenant, row))
+}
+
+/// Gives each container of a draft that names no network its default. Returns the applications that use the host's.
+pub(crate) fn set_defaults(
     state: &State,
     tenant: &Name,
-    applications: &[v1::Application],
+    package: &Name,
+    version: &str,
+    applications: &mut [v1::Application],
 ) -> BTreeSet<String> {
-    let brings_sidecars = |application: &v1::Application| {
-        let digest = application.artifacts.get("main")?.parse().ok()?;
-        let image = state.images.get(&(tenant.clone(), digest))?;
-        Some(!image.parts.containers.as_deref()?.sidecars.is_empty())
+    let mut in_host_network = match stored(state, tenant, package.as_str(), version) {
+        Some(same) => users_of_host(&same),
+        None => kept_users_of_host(state, (tenant, package)),
     };
-    let mut names = BTreeSet::new();
+    let with_sidecars = sidecars::with_sidecars(state, tenant, applications);
     for application in applications {
-        let lead = application.process.as_ref().map_or("", |own| own.sidecar_of.as_str());
-        if !lead.is_empty() {
-            names.extend([lead.to_owned(), application.name.clone()]);
-        } else if brings_sidecars(application) == Some(true) {
-            names.insert(application.name.clone());
+        let process = application.process.as_mut();
+        if process.and_then(|process| process.network.take_if(|network| network.host)).is_some() {
+            application.process.take_if(|process| *process == v1::Process::default());
+            in_host_network.insert(application.name.clone());
+        } else if lacks_network(state, application) && !in_host_network.contains(&application.name)
+        {
+            let host_loopback = with_sidecars.contains(&application.name);
+            let network = v1::Network { host_loopback, ..Default::default() };
+            application.process.get_or_insert_default().network = Some(network);
         }
     }
-    names
+    in_host_network
+}
+
+/// Whether an application could have a private network, and has none.
+pub(super) fn lacks_network(state: &State, application: &v1::Application) -> bool {
+    application.driver() == v1::DriverKind::Container
+        && network_of(application).is_none()
+        && !state.is_before(18)
 }
 
 /// Whether a port has the name that `EXPOSE` gives it.
-fn is_exposed(name: &str, number: u32) -> bool {
+pub(super) fn is_exposed(name: &str, number: u32) -> bool {
     name == format!("tcp-{number}")
 }
 
@@ -91,7 +112,8 @@ pub(crate) fn keep_to_cluster(application: &mut v1::Application, wanted: impl Fn
     let Some(network) = network else { return };
     for (name, number) in &mut application.ports {
         if is_exposed(name, *number) && wanted(name) && !network.publish.contains_key(name) {
-            let target = std::mem::take(number);
+            // The host's loopback has each number once, so it stays reserved.
+            let target = if network.host_loopback { *number } else { std::mem::take(number) };
             let port = v1::PublishedPort { target, cluster_only: true, ..Default::default() };
             network.publish.insert(name.clone(), port);
         }
@@ -103,7 +125,10 @@ pub(super) fn restore_exposed(application: &mut v1::Application) -> BTreeSet<Str
     let mut names = BTreeSet::new();
     let network = application.process.as_mut().and_then(|own| own.network.as_mut());
     let Some(network) = network else { return names };
-    for (name, number) in application.ports.iter_mut().filter(|(_, number)| **number == 0) {
+    for (name, number) in &mut application.ports {
+        if *number != 0 && !(network.host_loopback && is_exposed(name, *number)) {
+            continue;
+        }
         let port = network.publish.get(name).filter(|port| port.address.is_empty());
         let target = port.filter(|port| port.cluster_only).map(|port| port.target);
         if let Some(target) = target.filter(|target| is_exposed(name, *target)) {
@@ -242,26 +267,6 @@ pub(super) fn present_image(
 /// Whether an application has only its loopback interface.
 pub(super) fn is_disabled(application: &v1::Application) -> bool {
     network_of(application).is_some_and(|network| network.disabled)
-}
-
-/// Rejects a request that parts an application from its sidecars.
-pub(super) fn check_sidecars(
-    current: Option<&v1::Package>,
-    package: &v1::Package,
-    name: &str,
-) -> Result<(), Rejection> {
-    let is_parted = |package: &v1::Package| {
-        let mut processes = package.applications.iter().filter_map(|own| own.process.as_ref());
-        package.applications.iter().any(|own| own.name == name && network_of(own).is_some())
-            && processes.any(|process| process.sidecar_of == name)
-    };
-    if !is_parted(package) || current.is_some_and(is_parted) {
-        return Ok(());
-    }
-    let message = format!("{name} would not reach its sidecars from a private network");
-    let remedy =
-        "use --network host, and give only the port that the program listens on, as in --port 8080";
-    Err(invalid("settings.network", message, remedy))
 }
 
 /// Rejects replicas that could never start: those in the group of an earlier request share a host, and so a fixed port.

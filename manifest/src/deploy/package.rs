@@ -105,7 +105,7 @@ pub(super) fn with_image(
     let mut given = earlier.clone();
     let application = &mut package.applications[position];
     let was_container = current.is_some() && application.driver() == v1::DriverKind::Container;
-    let is_new = !was_container && is_private_by_default(state, tenant, image);
+    let is_new = !was_container && network::lacks_network(state, image);
     let unpublished = network::restore_exposed(application);
     // With the same image the package stays as it is, also if an earlier release read fewer defaults of it.
     let follows = is_generated && (current.is_none() || digest_of(application) != digest_of(image));
@@ -136,8 +136,9 @@ pub(super) fn with_image(
         *application = convert::package::application_to_proto(&read);
     }
     let name = application.name.clone();
+    network::join_lead(state, tenant, current, &mut package, position);
     taken.restore(state, tenant, &mut package.applications)?;
-    network::check_sidecars(current, &package, &name)?;
+    network::settle_sidecars(state, current, &mut package.applications, &name, &settings.network);
     let position = position_of(&package, &name, "app")?;
     if current == Some(&package) && given == earlier {
         let dropped = Vec::new();
@@ -160,13 +161,6 @@ pub(super) fn with_image(
         hiding,
         ..with_free_version(state, tenant, package, position, is_plain, given.on_disconnect)
     })
-}
-
-/// Whether a new container of an image gets a private network.
-fn is_private_by_default(state: &State, tenant: &Name, image: &v1::Application) -> bool {
-    image.driver() == v1::DriverKind::Container
-        && !state.is_before(18)
-        && network::with_sidecars(state, tenant, std::slice::from_ref(image)).is_empty()
 }
 
 /// The annotation with the settings that requests gave to an application.
@@ -320,6 +314,7 @@ fn with_free_version(
     let content = content.replace(", failover_without_data: None", "");
     let content = content.replace(", networks: [], disabled: false", "");
     let content = content.replace(", cluster_only: false", "");
+    let content = content.replace(", host_loopback: false, host: false", "");
     // Stored versions with a given policy end with it, and equal content must find them.
     let policy = if has_policy { policy_suffix(&application) } else { "" };
     let is_generated = meta.annotations.contains_key(GENERATED);

@@ -95,13 +95,15 @@ fn valid(message: &str, mut json: Value) -> Value {
                 json["process"]["migrations"][0]["name"] = "first".into();
                 json["artifacts"]["first"] = "migrate:1".into();
             }
+            if json["process"]["network"]["host"] == true {
+                json["process"]["network"] = Value::Null;
+            }
             if json["driver"] != "DRIVER_KIND_CONTAINER" {
                 json["process"]["without_init"] = Value::Null;
             }
         }
         "TaskSpec" => {
-            let of_groups =
-                ["group", "host_selector", "network", "depends_on", "restart", "sidecar_of"];
+            let of_groups = ["group", "host_selector", "depends_on", "restart", "sidecar_of"];
             for key in
                 ["after", "namespace", "correct_drift", "chart", "migrations", "stop_after_ms"]
                     .into_iter()
@@ -121,6 +123,7 @@ fn valid(message: &str, mut json: Value) -> Value {
             json["tmpfs_options"] = paths.cloned().zip(["exec,mode=1777"]).collect();
         }
         "Network" if json["disabled"] == true => json = json!({ "disabled": true }),
+        "Network" if json["host"] == true => json = json!({ "host": true }),
         "Reservations" if json == json!({}) => json["cpu_millis"] = 0.into(),
         "Chart" => {
             for (_, secret) in json["secrets"].as_object_mut().into_iter().flatten() {
@@ -180,7 +183,9 @@ fn stored(mut document: v1::Document) -> v1::Document {
         Some(Draft::Package(draft)) => {
             draft.catalog.get_or_insert_default();
             for application in &mut draft.applications {
-                application.process.get_or_insert_default().chart.get_or_insert_default();
+                let process = application.process.get_or_insert_default();
+                process.chart.get_or_insert_default();
+                process.network.take_if(|network| network.host);
             }
         }
         Some(Draft::Deployment(v1::DeploymentDraft { spec: Some(spec), .. })) => {

@@ -351,7 +351,7 @@ fn strategy(message: &mut Message) -> Option<()> {
 /// A task has only a part of the fields of a process, and no limits by default.
 fn task(message: &mut Message) -> Option<()> {
     let process = message.inner("process")?;
-    let of_groups = ["group", "host_selector", "network", "depends_on", "restart", "sidecar_of"];
+    let of_groups = ["group", "host_selector", "depends_on", "restart", "sidecar_of"];
     for key in ["after", "namespace", "correct_drift", "chart", "migrations", "stop_after_ms"]
         .into_iter()
         .chain(of_groups)

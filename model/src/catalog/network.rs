@@ -1,7 +1,7 @@
 //! The private network of a container or of its group, and the ports that they publish on their host.
 
 use crate::{
-    Added, Name, Process, Rejection, ServiceSpec,
+    Added, DriverKind, Name, Process, Rejection, ServiceSpec, Workload,
     decide::check::{self, CheckResult},
     limits::NETWORK_NAMES_MAX,
     rejection::Code,
@@ -31,6 +31,10 @@ pub struct Network {
     pub networks: Added<1816, BTreeSet<String>>,
     /// Whether it has only its loopback interface.
     pub disabled: Added<1817, bool>,
+    /// Whether it shares the TCP ports of 127.0.0.1 with its host, in both directions.
+    pub host_loopback: Added<1892, bool>,
+    /// Whether a task asks for the host's network instead. An application or a workload has no `Network` then.
+    pub host: Added<1893, bool>,
 }
 
 /// The way from a port of the host to a port of a container.
@@ -95,16 +99,37 @@ impl Process {
         self.network.iter().flat_map(|own| own.publish.values()).any(|port| *port.cluster_only)
     }
 
+    /// Whether 127.0.0.1 leads to the programs of its host.
+    pub fn reaches_host_loopback(&self) -> bool {
+        self.network.as_ref().is_none_or(|network| *network.host_loopback)
+    }
+
     /// Whether an agent before level 18 would fail to make its network, or leave it more open.
     pub(crate) fn needs_separate_network(&self) -> bool {
-        let is_separate =
-            |own: &Network| self.group.is_none() || *own.disabled || !own.networks.is_empty();
+        let is_separate = |network: &Network| {
+            self.group.is_none()
+                || *network.disabled
+                || *network.host_loopback
+                || !network.networks.is_empty()
+        };
         self.network.iter().any(is_separate) || self.has_cluster_ports()
     }
 
     /// The protocol of a port of its application.
     pub fn protocol(&self, port: &Name) -> Protocol {
         self.published(port).map_or(Protocol::Tcp, |published| published.protocol)
+    }
+}
+
+impl Workload {
+    /// Settles the network of a task. One that `is_earlier` than level 18 keeps the host's by default.
+    pub(crate) fn choose_task_network(&mut self, is_earlier: bool) {
+        let is_private_by_default = self.driver == DriverKind::Container && !is_earlier;
+        let network = &mut self.process.0.network.0;
+        if network.is_none() && is_private_by_default {
+            *network = Some(Network { host_loopback: Added(true), ..Network::default() });
+        }
+        network.take_if(|network| *network.host);
     }
 }
 
@@ -116,6 +141,10 @@ impl Network {
         if *self.disabled && !serving.ports.is_empty() {
             let message = "a container without a network has no ports".to_owned();
             return Err(Code::ProcessInvalid.reject(message).at(format!("{at}ports")));
+        }
+        if *self.host_loopback && (self.internal || *self.disabled) {
+            let message = "an internal container cannot share the host's loopback".to_owned();
+            return Err(invalid("host_loopback", message));
         }
         for (part, number) in [
             ("aliases", self.aliases.len()),

@@ -382,7 +382,7 @@ impl State {
             return workload;
         }
         let (is_private, group) =
-            (workload.process.network.is_some(), workload.process.group.0.clone());
+            (!workload.process.reaches_host_loopback(), workload.process.group.0.clone());
         for value in Arc::make_mut(&mut workload).env.values_mut() {
             if let Value::DatabaseRef { name, field } = value
                 && let Some(DatabaseSetup { ready: Some(ready), drops: false, .. }) =

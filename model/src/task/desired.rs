@@ -254,6 +254,7 @@ fn task(state: &State, key: &TaskKey, task: &Task) -> Result<TaskWork, WaitReaso
     let is_earlier =
         owner.is_some_and(|row| row.meta.uid.revision < *state.globals.unprivileged_since);
     workload.choose_user(state.is_before(18) || is_earlier);
+    workload.choose_task_network(state.is_before(18) || is_earlier);
     let workload =
         state.with_databases((&key.tenant, key.owner.name(), &key.cluster), Arc::new(workload));
     let data_of = task.volumes_from.as_ref().unwrap_or(key.owner.name());

@@ -161,7 +161,7 @@ impl Task {
             ("sidecarOf", process.sidecar_of.is_some()),
             ("hostSelector", !process.host_selector.is_empty()),
             ("reservations", !process.reservations.is_empty()),
-            ("network", process.network.is_some()),
+            ("network", process.network.is_some() && level < 18),
             ("dependsOn", !process.depends_on.is_empty()),
             ("restart", *process.restart != crate::RestartPolicy::Always),
             ("volumes.content", process.contents().next().is_some()),
@@ -169,6 +169,9 @@ impl Task {
         if let Some((field, _)) = only_applications.iter().find(|(_, is_set)| *is_set) {
             let message = format!("{field} is for applications, not for tasks");
             return Err(invalid(&format!("spec.{field}"), message));
+        }
+        if let Some(network) = &*process.network {
+            network.check(&crate::ServiceSpec::default(), "spec.")?;
         }
         if self.volumes_from.is_some() && process.volumes.iter().all(|volume| volume.name.is_none())
         {

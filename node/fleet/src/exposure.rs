@@ -38,20 +38,18 @@ impl FleetView<'_> {
         Some((names, command?))
     }
 
-    /// The containers in the host's network. A Compose file has always had to ask for it, and sidecars need it.
+    /// The containers in the host's network. A Compose file has always had to ask for it, and sidecars follow their lead.
     pub fn host_network_finding(self) -> Option<Finding> {
         let is_open = |_: &Deployment, package: &Package, own: &Application| {
-            let mut leads =
-                package.applications.iter().flat_map(|other| other.process.sidecar_of.iter());
             own.driver == DriverKind::Container
                 && own.process.network.is_none()
                 && own.process.sidecar_of.is_none()
-                && leads.all(|lead| *lead != own.name)
                 && !package.meta.annotations.contains_key(COMPOSE_ANNOTATION)
         };
         let (names, command) = self.deployed_applications(is_open, "--network private")?;
         let remedy = format!(
-            "unless one needs that, write `network: {{}}` in its manifest, or run a command like `{command}`; \
+            "unless one needs that, write `network: {{}}` in its manifest (with sidecars, `{{hostLoopback: true}}` for each), \
+             or run a command like `{command}`; \
              add --port for each port that the site must reach"
         );
         Some(finding(

@@ -50,6 +50,9 @@ impl Service for Apply {
         };
         let has_schedule =
             documents.iter_mut().any(|document| DraftSchedule::of(document).is_some());
+        let has_package = documents
+            .iter()
+            .any(|document| matches!(document.draft, Some(v1::document::Draft::Package(_))));
         // Malformed or too large requests fail before any role check.
         let mut command = batch(documents);
         if command.is_ok() {
@@ -59,11 +62,16 @@ impl Service for Apply {
                 call.require_on(&self.0.context, (requirement, tenant.as_ref()), target).await?;
             }
         }
-        if command.is_ok() && has_schedule {
+        if command.is_ok() && (has_schedule || has_package) {
             self.0.context.linearize(call.deadline).await?;
             let mut documents = call.request.documents.clone();
-            command = follow_stored(&self.0.context.fork().0, &mut documents)
-                .and_then(|()| batch(documents));
+            let state = self.0.context.fork().0;
+            for document in &mut documents {
+                if let Some(v1::document::Draft::Package(package)) = &mut document.draft {
+                    manifest::fill_networks(&state, package);
+                }
+            }
+            command = follow_stored(&state, &mut documents).and_then(|()| batch(documents));
         }
         if let Ok(Command::Batch(commands) | Command::BatchSince { commands, .. }) = &mut command
             && commands.iter().any(|command| generates_passwords(command).is_some())

@@ -62,7 +62,12 @@ impl Service for Packages {
     ) -> Result<Response<v1::Outcome>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
         let v1::ApplyPackageRequest { package, validate_only, request_id } = &call.request;
-        let command = draft::apply(package.clone().map(Draft::Package));
+        let mut package = package.clone();
+        if let Some(package) = &mut package {
+            self.0.context.linearize(call.deadline).await?;
+            manifest::fill_networks(&self.0.context.fork().0, package);
+        }
+        let command = draft::apply(package.map(Draft::Package));
         self.0
             .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
             .await

@@ -9,7 +9,17 @@ use model::{Added, Name, Network, Protocol, PublishedPort, RestartPolicy, StartC
 use std::collections::BTreeMap;
 
 pub(super) fn network_to_proto(network: Network) -> v1::Network {
-    let Network { aliases, subnet, addresses, internal, publish, networks, disabled } = network;
+    let Network {
+        aliases,
+        subnet,
+        addresses,
+        internal,
+        publish,
+        networks,
+        disabled,
+        host_loopback,
+        host,
+    } = network;
     let port = |(name, PublishedPort { target, protocol, address, cluster_only }): (Name, _)| {
         let protocol = match protocol {
             Protocol::Tcp => v1::Protocol::Unspecified,
@@ -31,6 +41,8 @@ pub(super) fn network_to_proto(network: Network) -> v1::Network {
         publish: publish.into_iter().map(port).collect(),
         networks: networks.0.into_iter().collect(),
         disabled: disabled.0,
+        host_loopback: host_loopback.0,
+        host: host.0,
     }
 }
 
@@ -57,6 +69,8 @@ pub(super) fn network_from_proto(network: v1::Network) -> FieldResult<Network> {
         publish: network.publish.into_iter().map(port).collect::<FieldResult<_>>()?,
         networks: Added(network.networks.into_iter().collect()),
         disabled: Added(network.disabled),
+        host_loopback: Added(network.host_loopback),
+        host: Added(network.host),
     })
 }
 

@@ -118,6 +118,9 @@ struct Program {
     /// Working directory in a container
     #[arg(long, value_name = "PATH")]
     workdir: Option<String>,
+    /// Network of a container: host or none [default: a private one that shares 127.0.0.1 with the host]
+    #[arg(long, value_parser = ["host", "none"], hide_possible_values = true)]
+    network: Option<String>,
     /// Memory limit, such as 64MiB
     #[arg(long, value_parser = parse::memory)]
     memory: Option<u64>,
@@ -189,7 +192,7 @@ fn spec(arguments: &Arguments, targets: Value) -> Result<Value, Failure> {
         "temporary": arguments.name.is_none(), "env": env, "limits": limits,
         "volumes": volumes.iter().map(volume).collect::<Vec<_>>(), "volumesFrom": program.volumes_from,
         "devices": program.devices, "command": Vec::from_iter(&program.command), "args": program.args,
-        "user": program.user, "workingDir": program.workdir,
+        "user": program.user, "workingDir": program.workdir, "network": program.network,
     }))
 }
 

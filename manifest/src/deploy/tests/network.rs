@@ -137,7 +137,41 @@ fn network_is_rejected_where_it_cannot_work() {
         let rejection = shop.deploy(&image, request).unwrap_err();
         assert!(rejection.message.contains(words), "{rejection:?}");
     }
-    shop.deploy(&image, json!({})).unwrap();
-    let image = shop.app_image('b', "container", &[("main", '1'), ("cache", '2')]);
-    assert!(shop.deploy(&image, json!({})).unwrap_err().remedy.contains("--network host"));
+}
+
+#[test]
+fn sidecars_are_private_and_follow_the_choice_of_their_lead() {
+    let mut shop = Shop::new();
+    let image = shop.app_image('a', "container", &[("main", '1'), ("cache", '2')]);
+    let named = |network: &str| json!({ "settings": { "network": network } });
+    for (request, expected) in [
+        (json!({}), "private cluster:80"),
+        (named("host"), "host 80"),
+        (json!({}), "host 80"),
+        (named("private"), "private cluster:80"),
+    ] {
+        shop.deploy(&image, request).unwrap();
+        let all = shop.applications();
+        assert_eq!(network(&all[1]), expected);
+        for process in all.into_iter().flat_map(|application| application.process) {
+            let is_shared = process.network.map(|network| network.host_loopback);
+            assert_eq!(is_shared, (expected != "host 80").then_some(true));
+        }
+    }
+}
+
+#[test]
+fn draft_without_a_manifest_gets_the_same_default() {
+    let mut shop = Shop::new();
+    let image = shop.image('a', "web", &json!({}));
+    let host = v1::Network { host: true, ..Default::default() };
+    for (stated, expected) in [(None, "private"), (Some(host), "host")] {
+        let mut application = image.clone();
+        application.process.get_or_insert_default().network = stated;
+        let resource = "tenants/acme/packages/shop/versions/1".to_owned();
+        let mut draft =
+            v1::PackageDraft { resource, applications: vec![application], ..Default::default() };
+        crate::fill_networks(&shop.0, &mut draft);
+        assert_eq!(network(&draft.applications[0]), expected);
+    }
 }

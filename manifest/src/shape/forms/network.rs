@@ -1,4 +1,4 @@
-//! The words `host` and `none` for a container's `network`. In the API, a container without one uses the host's.
+//! The words `host` and `none` for a container's `network`. A stored application without one uses the host's.
 
 use super::{Message, Type, remove};
 use crate::field::Object;
@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 pub(super) fn adapt(process: &mut Message) -> Option<()> {
     let mut private = std::mem::take(process.inner("network")?);
     private.take("disabled");
+    private.take("host");
     let network = process.property("network")?;
     network.value = Type::StringOr(private);
     network.description = "The network of a container: `host`, `none`, or the settings of a private one, for which `{}` \
@@ -21,7 +22,9 @@ pub(super) fn read(process: &mut Value, fields: &Object<'_>) {
     let word = remove(process, "network");
     if word == "none" {
         process["network"] = json!({ "disabled": true });
-    } else if word != "host" {
+    } else if word == "host" {
+        process["network"] = json!({ "host": true });
+    } else {
         fields.get("network").must("is not a network", "write host, none, or {} for a private one");
     }
 }
@@ -29,7 +32,7 @@ pub(super) fn read(process: &mut Value, fields: &Object<'_>) {
 pub(super) fn write(process: &mut Value, is_container: bool) {
     if process["network"]["disabled"] == true {
         process["network"] = "none".into();
-    } else if is_container && process["network"].is_null() {
+    } else if process["network"]["host"] == true || is_container && process["network"].is_null() {
         process["network"] = "host".into();
     }
 }

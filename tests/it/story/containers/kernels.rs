@@ -132,7 +132,7 @@ fn containers_keep_their_files_on_older_and_newer_kernels() {
     assert_eq!(files(&site, ":"), third);
 
     site.push("fresh", "", &[LAYERS[0], &format!("{}; touch t/a/fresh", LAYERS[1])]);
-    let words = ["run", "fresh:1", "--cluster", "north", "--", "ls", "/t/a"];
+    let words = ["run", "fresh:1", "--cluster", "north", "--network", "host", "--", "ls", "/t/a"];
     assert_eq!(run(&site.cluster, &words).ok(), "fresh\nnew\n", "the old kernel unpacks an image");
 
     run(&site.cluster, &["delete", "deployment", "box"]).ok();

@@ -5,8 +5,8 @@ use crate::story::{
     require_containers, tenant,
     web::{add_host, run},
 };
-use std::collections::BTreeSet;
-use tests::until_some;
+use std::{collections::BTreeSet, fs, net::TcpStream, path::Path};
+use tests::{Cluster, until, until_some};
 
 #[test]
 fn container_and_lua_module_run_in_pairs() {
@@ -41,4 +41,28 @@ fn container_and_lua_module_run_in_pairs() {
         hosts.insert(host);
     }
     assert_eq!(hosts.len(), 2, "the pairs spread over the hosts");
+    check_networks(&cluster);
+}
+
+/// A task and a sidecar meet at 127.0.0.1, and a port that is not named is closed at the host's other addresses.
+fn check_networks(cluster: &Cluster) {
+    let packages = run(cluster, &["get", "packages", "-o", "yaml"]).ok();
+    let (_, sidecar) = packages.rsplit_once("image: ").unwrap();
+    let image = &sidecar[sidecar.find("sha256:").unwrap()..][.."sha256:".len() + 64];
+    let address = tests::free_addr();
+    let (_, port) = address.rsplit_once(':').unwrap();
+    let task = ["run", image, "--name", "server", "--host", "h1", "--detach"];
+    let server = ["--", "/busybox", "httpd", "-f", "-p", port, "-h", "/www"];
+    run(cluster, &[&task[..], &server[..]].concat()).ok();
+
+    let in_sidecar = |script: &str| {
+        run(cluster, &["exec", "kiosk/north/kiosk-pages/0", "--", "/busybox", "sh", "-c", script])
+    };
+    let fetch = format!("/busybox wget -qO- http://127.0.0.1:{port}/");
+    until("the sidecar reaches the task", 60, || in_sidecar(&fetch).stdout == "open\n");
+    assert!(TcpStream::connect(format!("127.0.0.2:{port}")).is_err());
+    let of_host = fs::read_link("/proc/self/ns/net").unwrap();
+    let of_sidecar = in_sidecar("/busybox readlink /proc/self/ns/net").ok();
+    assert_ne!(Path::new(of_sidecar.trim()), of_host);
+    run(cluster, &["cancel", "server"]).ok();
 }
