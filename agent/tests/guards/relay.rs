@@ -65,6 +65,16 @@ impl Place {
         Self(File::open(format!("/proc/{guard}/ns/net")).unwrap())
     }
 
+    /// A container that shares the host's loopback. Its port 80 has the number `number` for the cluster.
+    async fn sharing_loopback(fixture: &GuardedFixture, app: &str, number: u16) -> Self {
+        let network = Network { host_loopback: true.into(), ..Network::default() };
+        let (mut spec, protocol) = (server(fixture, app, network), model::Protocol::Tcp);
+        spec.published =
+            vec![HostPort { address: None, number, target: 80, protocol, cluster_only: true }];
+        let guard = up(fixture, app, spec).await.guard_pid;
+        Self(File::open(format!("/proc/{guard}/ns/net")).unwrap())
+    }
+
     fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         on_thread(|| setns(&self.0, CloneFlags::CLONE_NEWNET).map(|()| work()).unwrap())
     }
@@ -144,17 +154,8 @@ pub(crate) async fn earlier_network_guard_is_replaced_for_an_unpublished_port() 
 pub(crate) async fn shared_loopback_joins_containers_and_host_but_not_the_site() {
     let Some(fixture) = open(&[]).await else { return };
     let (site, of_host) = (Place::site(), TcpListener::bind("127.0.0.1:5432").unwrap());
-    let start = async |app: &str| {
-        let network = Network { host_loopback: true.into(), ..Network::default() };
-        let mut spec = server(&fixture, app, network);
-        // Both servers listen on port 80, which stays theirs.
-        let (number, protocol) = (8080 + u16::from(app == "api"), model::Protocol::Tcp);
-        spec.published =
-            vec![HostPort { address: None, number, target: 80, protocol, cluster_only: true }];
-        let guard = up(&fixture, app, spec).await.guard_pid;
-        Place(File::open(format!("/proc/{guard}/ns/net")).unwrap())
-    };
-    let (lead, sidecar) = (start("api").await, start("cache").await);
+    let lead = Place::sharing_loopback(&fixture, "api", 8080).await;
+    let sidecar = Place::sharing_loopback(&fixture, "cache", 8081).await;
     lead.connect("127.0.0.1:5432").unwrap().write_all(b"?").unwrap();
     of_host.accept().unwrap().0.read_exact(&mut [0]).unwrap();
 

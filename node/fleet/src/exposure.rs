@@ -48,8 +48,8 @@ impl FleetView<'_> {
         };
         let (names, command) = self.deployed_applications(is_open, "--network private")?;
         let remedy = format!(
-            "unless one needs that, write `network: {{}}` in its manifest (with sidecars, `{{hostLoopback: true}}` for each), \
-             or run a command like `{command}`; \
+            "unless one needs that, write `network: {{}}` in its manifest \
+             (with sidecars, `{{hostLoopback: true}}` for each), or run a command like `{command}`; \
              add --port for each port that the site must reach"
         );
         Some(finding(

@@ -57,7 +57,8 @@ impl SharedLoopback {
         }
     }
 
-    pub(in crate::network) async fn update(&mut self) {
+    /// Closes the ports whose servers have gone. Returns those that lack a relay.
+    fn compare(&mut self) -> Vec<(u16, Direction)> {
         let (of_host, of_container) = (listening(std::process::id()), listening(self.pid));
         // The container must stay free to listen on the ports that it publishes.
         let is_published =
@@ -78,7 +79,11 @@ impl SharedLoopback {
             }
             is_served
         });
-        for (number, direction) in new {
+        new
+    }
+
+    pub(in crate::network) async fn update(&mut self) {
+        for (number, direction) in self.compare() {
             match listen(&self.peer, direction, number).await {
                 Ok(listener) => {
                     let (network, peer) = (self.network.clone(), self.peer.clone());
