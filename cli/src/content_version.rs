@@ -30,6 +30,17 @@ pub(crate) fn fill(documents: &mut [Document], tenant: &str) -> Result<(), Failu
     Err(Failure::from_status(&api::status::manifest_errors::status(errors, None)))
 }
 
+/// The versions of the packages, as a request has them.
+pub(crate) fn by_position(documents: &[Document]) -> BTreeMap<u32, String> {
+    let packages = documents
+        .iter()
+        .zip(0..)
+        .filter(|(document, _)| document.kind() == Some(manifest::Kind::Package));
+    packages
+        .filter_map(|(package, position)| Some((position, package.content_version()?.to_owned())))
+        .collect()
+}
+
 fn files(path: &Path, role: &PathRole) -> Result<NamedFiles, TreeError> {
     match role {
         PathRole::Image { .. } => NamedFiles::on_disk(path, NamedFiles::image),

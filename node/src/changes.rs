@@ -33,11 +33,13 @@ pub(crate) mod rollback;
 pub(crate) mod secrets;
 mod signatures;
 mod sources;
+mod version_keys;
 mod versions;
 mod warnings;
 
 pub(crate) use commit::{FetchedCommit, PastCommit, PlanOptions, SyncResult};
 pub(crate) use compose::{compose_files, owner_of_secret};
+pub(crate) use version_keys::VersionKeys;
 
 use api::{json::Schema, v1};
 use consensus::Ledger;

@@ -154,11 +154,7 @@ async fn request_with(
         }
     }
     let ManifestFiles { files, tenant, documents } = files;
-    let packages =
-        documents.iter().zip(0..).filter(|(own, _)| own.kind() == Some(manifest::Kind::Package));
-    let content_versions = packages
-        .filter_map(|(own, position)| Some((position, own.content_version()?.to_owned())))
-        .collect();
+    let content_versions = crate::content_version::by_position(&documents);
     let request = v1::ApplyManifestsRequest {
         tenant,
         files,

@@ -5,6 +5,7 @@
 //! those deleted before it.
 
 mod data;
+mod versions;
 mod wait;
 
 pub(super) use data::keeping_releases;
@@ -158,7 +159,8 @@ async fn documents(
     let targets = drafts.iter().rev().filter_map(manifest::Target::of);
     let resources = targets
         .filter_map(|target| Some((ResourceKind::of_manifest(target.kind)?, target.resource)));
-    let resources: Vec<Resource> = resources.collect();
+    let mut resources: Vec<Resource> = resources.collect();
+    versions::correct(session, &files, &mut resources).await;
     let mut volumes = Vec::new();
     for (kind, resource) in &resources {
         volumes.push(data::before(session, *kind, resource).await?);

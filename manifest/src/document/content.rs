@@ -3,6 +3,8 @@
 //! Both are stored, and another value updates sites. So they hash the fields as they are written, without defaults, and
 //! the encoding must stay the same in all releases.
 
+mod passwords;
+
 use super::{Document, Errors};
 use crate::{
     Kind, content_fields,
@@ -112,7 +114,8 @@ impl Document {
         self.spec_text("version")
     }
 
-    fn tenant_or(&self, default: &str) -> String {
+    /// The tenant that it names, or else `default`.
+    pub fn tenant_or(&self, default: &str) -> String {
         let named = self.tree.get("metadata").and_then(|metadata| metadata.get("tenant")?.text());
         named.unwrap_or(default).to_owned()
     }

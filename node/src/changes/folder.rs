@@ -10,6 +10,7 @@ mod scan;
 
 pub(crate) use encrypted::{Encrypted, EncryptedFiles, SecretItem};
 
+use super::version_keys::VersionKeys;
 use api::{json::Schema, limits::DOCUMENTS_MAX, reason::INVALID_MANIFEST, v1};
 use artifact::{
     chart::PackagedChart,
@@ -168,6 +169,7 @@ pub(crate) fn read(
     tree: &Tree,
     path: &str,
     tenant: &Name,
+    keys: Option<&VersionKeys>,
 ) -> Result<Folder, FolderError> {
     let reader = Reader::new(tree);
     let scan = Scan::new(&reader, path)?;
@@ -203,7 +205,7 @@ pub(crate) fn read(
         let unnamed = Some(report.unnamed_projects).filter(|errors| !errors.is_empty());
         return Err(unnamed.map_or(FolderError::Empty, FolderError::Invalid));
     }
-    let items = items(all, (schema, tenant), &mut report.errors);
+    let items = items(all, (schema, tenant), keys, &mut report.errors);
     if report.errors.is_empty() {
         return Ok(Folder { items, warnings: report.warnings });
     }
@@ -262,11 +264,16 @@ fn uses_of(reader: &Reader<'_>, document: &Document, (schema, tenant): (&Schema,
 fn items(
     all: Vec<(Document, Uses)>,
     (schema, tenant): (&Schema, &Name),
+    keys: Option<&VersionKeys>,
     errors: &mut Errors,
 ) -> Vec<Item> {
     let (mut documents, uses): (Vec<Document>, Vec<Uses>) = all.into_iter().unzip();
     manifest::fill_content_versions(&mut documents, tenant.as_str(), |position, package| {
-        Some(package.version_for(&uses.get(position)?.digests))
+        let plain = package.version_for(&uses.get(position)?.digests);
+        Some(match keys {
+            Some(keys) => keys.version(schema, package, tenant.as_str(), plain),
+            None => plain,
+        })
     });
     let (mut items, mut places) = (Vec::new(), BTreeMap::<String, String>::new());
     for (document, uses) in documents.into_iter().zip(uses) {

@@ -333,7 +333,8 @@ impl ChangeApplier {
         let (tenant, mode) = (call.request.tenant.clone(), call.request.mode);
         let given = std::mem::take(&mut call.request.content_versions);
         let read = move |changes: &Self| {
-            versions::fill(changes.schema()?, &mut import.documents, &tenant, &given);
+            let keys = super::VersionKeys { context: changes.context.clone(), is_offline: false };
+            versions::fill(changes.schema()?, &mut import.documents, &tenant, &given, &keys);
             Manifests::read(changes.schema()?, import, tenant, mode)
         };
         let mut manifests = self.compute(&call, read).await?;

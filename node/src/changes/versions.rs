@@ -1,6 +1,6 @@
 //! `${content.version}` in the manifests of a request.
 
-use super::manifests::Manifests;
+use super::{manifests::Manifests, version_keys::VersionKeys};
 use api::{json::Schema, v1};
 use manifest::Document;
 use model::State;
@@ -12,13 +12,15 @@ pub(super) fn fill(
     documents: &mut [Document],
     tenant: &str,
     given: &BTreeMap<u32, String>,
+    keys: &VersionKeys,
 ) {
     manifest::fill_content_versions(documents, tenant, |position, package| {
         let own = || {
             let paths = package.named_paths(schema, tenant).unwrap_or_default();
             paths.is_empty().then(|| package.version_for(&BTreeMap::new()))
         };
-        given.get(&u32::try_from(position).ok()?).cloned().or_else(own)
+        let plain = given.get(&u32::try_from(position).ok()?).cloned().or_else(own)?;
+        Some(keys.version(schema, package, tenant, plain))
     });
 }
 

@@ -98,6 +98,19 @@ impl Service for Catalog {
             })?;
             more.insert(name.clone(), image);
         }
+        // Shipped files may have passwords, so they need the same role as in the registry.
+        let packages = state.with_required(&tenant, vec![package]);
+        let own = packages.into_iter().flat_map(|package| package.digests());
+        let own = own.filter_map(|digest| state.images.get(&(tenant.clone(), digest)));
+        let has_shipped_files = own
+            .chain(more.values().copied())
+            .any(|image| image.application.name.as_str() == artifact::content::REPOSITORY);
+        if has_shipped_files {
+            let rule = api::access::requirement("/muster.v1.Artifacts/WriteChunk")
+                .ok_or_else(api::status::fault)?;
+            call.require_on(&self.0.context, (rule, Some(&tenant)), &resource(&tenant, package))
+                .await?;
+        }
         let (size_bytes, bytes) = self.1.export(&state, &tenant, package, more).await?;
         let entry =
             node_core::audit::Entry::new("package.export.begin", resource(&tenant, package));

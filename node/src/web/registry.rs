@@ -151,6 +151,13 @@ impl RegistryService {
         let right = match (&method, &target) {
             (&Method::GET | &Method::HEAD, RegistryRoute::Upload(..)) => RepositoryAction::Push,
             (&Method::DELETE, RegistryRoute::Upload(..)) => RepositoryAction::Push,
+            // Shipped files may have passwords, so viewers do not get them.
+            (&Method::GET | &Method::HEAD, RegistryRoute::Blob((_, repository), _))
+                if repository.as_str() == artifact::content::REPOSITORY
+                    && !matches!(caller, Principal::Agent { .. }) =>
+            {
+                RepositoryAction::Push
+            }
             (&Method::GET | &Method::HEAD, _) => RepositoryAction::Pull,
             (&Method::DELETE, _) => RepositoryAction::Delete,
             _ => RepositoryAction::Push,

@@ -164,6 +164,9 @@ async fn tokens_have_the_rights_of_their_operator() {
     assert_eq!(reader.get("/v2/").await.status, 200);
     let digest = writer.push_blob("acme/web", b"layer").await;
     assert_eq!(reader.get(&format!("/v2/acme/web/blobs/{digest}")).await.body, "layer");
+    let shipped = writer.push_blob("acme/volume-content", b"files").await;
+    let shipped = format!("/v2/acme/volume-content/blobs/{shipped}");
+    assert_eq!((reader.get(&shipped).await.status, writer.get(&shipped).await.status), (403, 200));
     let uploads = ("POST", "/v2/acme/web/blobs/uploads/");
     assert_eq!(reader.send(uploads, &[], "").await.status, 403);
     let elsewhere = writer.send(("POST", "/v2/other/web/blobs/uploads/"), &[], "").await;
@@ -175,7 +178,7 @@ async fn tokens_have_the_rights_of_their_operator() {
     assert_eq!(writer.get("/metrics").await.status, 403, "a role in one tenant");
     node.bind("ci", Scope::Cluster, Role::Viewer).await;
     let metrics = writer.get("/metrics").await;
-    assert!(String::from_utf8_lossy(&metrics.body).contains("\nmuster_content_bytes 5\n"));
+    assert!(String::from_utf8_lossy(&metrics.body).contains("\nmuster_content_bytes 10\n"));
 }
 
 #[tokio::test]

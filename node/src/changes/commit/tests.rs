@@ -135,7 +135,7 @@ impl Fleet {
             tree.insert(path, entry).unwrap();
         }
         tree.mark_loaded("");
-        let folder = folder::read(self.changes.schema().unwrap(), &tree, "", &tenant);
+        let folder = folder::read(self.changes.schema().unwrap(), &tree, "", &tenant, None);
         let folder = folder.map_err(|error| match error {
             FolderError::Invalid(errors) => errors,
             other => panic!("{other:?}"),

@@ -22,7 +22,7 @@ const COMPOSE: &str = "services:\n  web:\n    image: web:${TAG}\n    env_file: .
 fn load(files: &[(&str, &str)]) -> (Tree, Result<Folder, FolderError>) {
     let mut tree = Tree::new(1 << 20);
     for _ in 0..10 {
-        let wanted = match read(&SCHEMA, &tree, "site", &Name::new("acme").unwrap()) {
+        let wanted = match read(&SCHEMA, &tree, "site", &Name::new("acme").unwrap(), None) {
             Err(FolderError::Missing(paths)) => paths,
             done => return (tree, done),
         };

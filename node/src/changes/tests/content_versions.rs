@@ -39,3 +39,22 @@ async fn a_node_derives_no_version_without_the_files_of_a_path() {
     let error = (2, "INVALID_MANIFEST".to_owned(), "spec.version".to_owned());
     assert!(errors(&rejected).contains(&error), "{rejected}");
 }
+
+#[tokio::test]
+async fn version_of_a_package_with_a_password_follows_it_without_revealing_it() {
+    let node = start().await;
+    let mut versions = Vec::new();
+    for password in ["one", "one", "two"] {
+        let mut request = manifests(&digest(1).to_string());
+        let text = String::from_utf8_lossy(&request.data)
+            .replace("driver:", &format!("env: {{DB_PASSWORD: {password}}}, driver:"));
+        request.data = text.into();
+        send(&node, request).await.unwrap();
+        let state = state(&node);
+        versions.push(state.deployment(&name("acme"), &name("till")).unwrap().spec.version.clone());
+    }
+    let parts = Vec::from_iter(versions.iter().map(|version| version.rsplit_once('-').unwrap()));
+    assert_eq!(parts[0], parts[1]);
+    assert!(parts[0].0.starts_with("content-") && parts[0].0 == parts[2].0, "{parts:?}");
+    assert_ne!(parts[0].1, parts[2].1);
+}

@@ -4,7 +4,7 @@
 
 use super::{FetchError, Reason, Source, TREE_BYTES_MAX, refs::is_id, workspace::Workspace};
 use crate::changes::{
-    folder,
+    VersionKeys, folder,
     folder::{Folder, FolderError},
 };
 use api::{json::Schema, reason::INVALID_MANIFEST, v1};
@@ -60,7 +60,8 @@ pub(super) async fn read(
     let list =
         workspace.read(&["ls-tree", "-r", "-z", "-l", &info.id], &[], LIST_BYTES_MAX).await?;
     let (tenant, path) = (source.tenant.clone(), source.spec.folder());
-    let begin = move || Reader::new(&list, tenant, path).map(Box::new);
+    let keys = VersionKeys { context: context.clone(), is_offline: false };
+    let begin = move || Reader::new(&list, tenant, path, keys).map(Box::new);
     let mut reader = aside(begin).await.map_err(|_| incomplete())??;
     let mut objects = Bytes::new();
     for _ in 0..ROUNDS_MAX {
@@ -98,6 +99,7 @@ struct Reader {
     schema: Schema,
     tenant: Name,
     path: String,
+    keys: VersionKeys,
     tree: Tree,
     /// The files that nothing has asked for yet.
     unread: Vec<Listed>,
@@ -107,10 +109,15 @@ struct Reader {
 }
 
 impl Reader {
-    fn new(list: &Bytes, tenant: Name, path: String) -> Result<Self, FetchError> {
+    fn new(
+        list: &Bytes,
+        tenant: Name,
+        path: String,
+        keys: VersionKeys,
+    ) -> Result<Self, FetchError> {
         let schema = Schema::load().map_err(|_| FetchError::local("the schema cannot be read"))?;
         let (tree, unread) = (Tree::new(TREE_BYTES_MAX), parse_list(list).ok_or_else(incomplete)?);
-        Ok(Self { schema, tenant, path, tree, unread, wanted: Default::default(), bytes: 0 })
+        Ok(Self { schema, tenant, path, keys, tree, unread, wanted: Default::default(), bytes: 0 })
     }
 
     /// Adds the objects that were asked for, and reads the folder again.
@@ -132,7 +139,13 @@ impl Reader {
         for path in &paths {
             self.tree.mark_loaded(path);
         }
-        let errors = match folder::read(&self.schema, &self.tree, &self.path, &self.tenant) {
+        let errors = match folder::read(
+            &self.schema,
+            &self.tree,
+            &self.path,
+            &self.tenant,
+            Some(&self.keys),
+        ) {
             Ok(folder) => return Ok(Next::Done(Ok(folder))),
             Err(FolderError::Missing(paths)) => return self.ask_for(paths),
             Err(FolderError::Invalid(errors)) => errors,

@@ -2,7 +2,7 @@
 
 use super::{GitSources, PLAN_TIME, named, no_source};
 use crate::{
-    changes::{FetchedCommit, PlanOptions, folder, folder::FolderError},
+    changes::{FetchedCommit, PlanOptions, VersionKeys, folder, folder::FolderError},
     git::TREE_BYTES_MAX,
 };
 use api::{
@@ -131,9 +131,10 @@ impl GitSources {
         let tree = Arc::new(tree);
         let turn = context.turns.files.wait(&party, MEMORY_SHARE, call.deadline).await?;
         let (files, folder_path, owner) = (tree.clone(), path.clone(), tenant.clone());
+        let keys = VersionKeys { context: context.clone(), is_offline: true };
         // The work continues if its caller leaves, so it holds the turn and the memory.
         let read = self.with_schema(move |schema| {
-            let read = folder::read(schema, &files, &folder_path, &owner);
+            let read = folder::read(schema, &files, &folder_path, &owner, Some(&keys));
             drop(turn);
             (read, memory)
         });

@@ -1,0 +1,116 @@
+//! Takes the lines with passwords out of the `files` of an application, an override or a task.
+
+use super::{Hider, OF_SITES, split};
+use crate::import::compose::passwords;
+use api::v1::{self, value::Value};
+use model::FILE_PASSWORD_VARIABLE;
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+
+/// A file with more lines to hide becomes one secret, because the number of variables is limited.
+const LINES_MAX: usize = 8;
+
+/// The lines of a text. A private key counts as one line, because its later ones are not recognisable.
+fn lines(text: &str) -> Vec<String> {
+    let (mut all, mut is_in_key) = (Vec::<String>::new(), false);
+    for line in text.split_inclusive('\n') {
+        match all.last_mut().filter(|_| is_in_key) {
+            Some(key) => key.push_str(line),
+            None => all.push(line.to_owned()),
+        }
+        if line.contains("PRIVATE KEY") {
+            is_in_key = line.rfind("BEGIN") > line.rfind("-END");
+        }
+    }
+    all
+}
+
+impl Hider<'_> {
+    /// Hides the passwords in the files whose paths `is_filled` accepts, and drops the variables that no file names any more.
+    pub(super) fn inline_files(
+        &mut self,
+        files: &mut BTreeMap<String, String>,
+        env: &mut BTreeMap<String, v1::Value>,
+        is_filled: impl Fn(&str) -> bool,
+    ) {
+        env.retain(|name, _| {
+            !name.starts_with(FILE_PASSWORD_VARIABLE)
+                || files.values().any(|text| text.contains(name.as_str()))
+        });
+        for (path, text) in files {
+            if is_filled(path) && passwords::in_file(path, text.as_bytes(), &[]) {
+                *text = self.inline_file(path, text, env);
+            }
+        }
+    }
+
+    fn inline_file(
+        &mut self,
+        path: &str,
+        text: &str,
+        env: &mut BTreeMap<String, v1::Value>,
+    ) -> String {
+        let has_password = |line: &str| passwords::in_file(path, line.as_bytes(), &[]);
+        let mut all = lines(text);
+        if !(1..=LINES_MAX).contains(&all.iter().filter(|line| has_password(line)).count()) {
+            all = vec![text.to_owned()];
+        }
+        // An override of a file gets the same names, and so replaces the variables together with the text.
+        let place = hex::encode_upper(Sha256::digest(path));
+        let names = (1_u32..).map(|number| format!("{FILE_PASSWORD_VARIABLE}{place:.8}_{number}"));
+        // An exported manifest has the placeholders of an earlier change.
+        let mut names = names.filter(|name| !text.contains(&format!("{name}}}")));
+        let mut hidden = String::new();
+        for line in &all {
+            if !has_password(line) {
+                hidden.push_str(line);
+                continue;
+            }
+            let starts = [&OF_SITES[..], &["env.PASSWORD_OF_FILE_"][..]].concat();
+            for (position, piece) in split(line, &starts).iter().enumerate() {
+                let value = piece.trim_end_matches('\n');
+                if !position.is_multiple_of(2) {
+                    hidden.extend(["${", piece.as_str(), "}"]);
+                } else if value.trim().is_empty() {
+                    hidden.push_str(piece);
+                } else if let Some(name) = names.next() {
+                    hidden.extend(["${env.", name.as_str(), "}", &piece[value.len()..]]);
+                    let value = Some(Value::SecretRef(self.keep(&name, 0, value)));
+                    env.insert(name, v1::Value { value });
+                }
+            }
+        }
+        hidden
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::import::compose::Secret;
+
+    #[test]
+    fn only_lines_with_passwords_are_hidden_and_a_host_gets_the_same_file() {
+        let key = "-----BEGIN PRIVATE KEY-----\nmxkey\n-----END PRIVATE KEY-----\n";
+        let written = format!("port=1\n  password=mxone\n{key}url=pg://${{cluster.name}}/?token=mxtwo");
+        let mut values = BTreeMap::new();
+        let mut store = |secret: Secret| {
+            values.insert(format!("env.{}", secret.variable), String::from_utf8(secret.value).unwrap());
+            ("own".to_owned(), secret.key)
+        };
+        let mut hider = Hider { application: String::new(), store: &mut store };
+        let mut files = BTreeMap::from([("/app.conf".to_owned(), written.clone())]);
+        let mut env = BTreeMap::new();
+        hider.inline_files(&mut files, &mut env, |_| true);
+        let first = (files.clone(), env.clone());
+        hider.inline_files(&mut files, &mut env, |_| true);
+        assert_eq!((&files, &env), (&first.0, &first.1));
+        hider.inline_files(&mut BTreeMap::new(), &mut env, |_| true);
+        assert!(env.is_empty());
+
+        let text = &files["/app.conf"];
+        assert!(text.starts_with("port=1\n") && text.contains("${cluster.name}"), "{text}");
+        assert!(!text.contains("mx"), "{text}");
+        assert_eq!(model::interpolate(text, |name| values.get(name).map(String::as_str)), written);
+    }
+}
