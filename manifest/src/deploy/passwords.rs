@@ -2,6 +2,7 @@
 //!
 //! Each becomes a value of the deployment's secret. The variable of an argument belongs to the package, as the argument does.
 
+mod files;
 mod manifests;
 pub mod values;
 

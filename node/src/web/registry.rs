@@ -148,20 +148,7 @@ impl RegistryService {
         let method = request.method().clone();
         let query = Query::of(request.uri());
         let target = RegistryRoute::of(request.uri().path())?;
-        let right = match (&method, &target) {
-            (&Method::GET | &Method::HEAD, RegistryRoute::Upload(..)) => RepositoryAction::Push,
-            (&Method::DELETE, RegistryRoute::Upload(..)) => RepositoryAction::Push,
-            // Shipped files may have passwords, so viewers do not get them.
-            (&Method::GET | &Method::HEAD, RegistryRoute::Blob((_, repository), _))
-                if repository.as_str() == artifact::content::REPOSITORY
-                    && !matches!(caller, Principal::Agent { .. }) =>
-            {
-                RepositoryAction::Push
-            }
-            (&Method::GET | &Method::HEAD, _) => RepositoryAction::Pull,
-            (&Method::DELETE, _) => RepositoryAction::Delete,
-            _ => RepositoryAction::Push,
-        };
+        let right = needed_right(&method, &target, &caller);
         let place = match &target {
             RegistryRoute::Base => return Ok(empty(StatusCode::OK)),
             RegistryRoute::Catalog => return self.catalog(&caller, &query),
@@ -264,6 +251,23 @@ impl RegistryService {
         let applied = context.ledger.wait_for(revision, deadline).await;
         applied.map_err(|error| node_core::grpc_status::of_ledger(&error))?;
         Ok(())
+    }
+}
+
+fn needed_right(method: &Method, target: &RegistryRoute, caller: &Principal) -> RepositoryAction {
+    match (method, target) {
+        (&Method::GET | &Method::HEAD, RegistryRoute::Upload(..)) => RepositoryAction::Push,
+        (&Method::DELETE, RegistryRoute::Upload(..)) => RepositoryAction::Push,
+        // Shipped files may have passwords, so viewers do not get them.
+        (&Method::GET | &Method::HEAD, RegistryRoute::Blob((_, repository), _))
+            if repository.as_str() == artifact::content::REPOSITORY
+                && !matches!(caller, Principal::Agent { .. }) =>
+        {
+            RepositoryAction::Push
+        }
+        (&Method::GET | &Method::HEAD, _) => RepositoryAction::Pull,
+        (&Method::DELETE, _) => RepositoryAction::Delete,
+        _ => RepositoryAction::Push,
     }
 }
 

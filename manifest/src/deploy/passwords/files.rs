@@ -92,10 +92,14 @@ mod tests {
     #[test]
     fn only_lines_with_passwords_are_hidden_and_a_host_gets_the_same_file() {
         let key = "-----BEGIN PRIVATE KEY-----\nmxkey\n-----END PRIVATE KEY-----\n";
-        let written = format!("port=1\n  password=mxone\n{key}url=pg://${{cluster.name}}/?token=mxtwo");
+        let written =
+            format!("port=1\n  password=mxone\n{key}url=pg://${{cluster.name}}/?token=mxtwo");
         let mut values = BTreeMap::new();
         let mut store = |secret: Secret| {
-            values.insert(format!("env.{}", secret.variable), String::from_utf8(secret.value).unwrap());
+            values.insert(
+                format!("env.{}", secret.variable),
+                String::from_utf8(secret.value).unwrap(),
+            );
             ("own".to_owned(), secret.key)
         };
         let mut hider = Hider { application: String::new(), store: &mut store };

@@ -231,7 +231,7 @@ pub(super) fn recognisable<'a>(all: impl Iterator<Item = &'a str>) -> Vec<String
 }
 
 /// Whether a file has a private key, or a password by its form or as one of the `known` ones.
-pub(super) fn in_file(path: &str, content: &[u8], known: &[String]) -> bool {
+pub(crate) fn in_file(path: &str, content: &[u8], known: &[String]) -> bool {
     let ending = path.rsplit_once('.').map_or("", |(_, ending)| ending).to_ascii_lowercase();
     if content.is_empty() || content.len() > FILE_MAX_BYTES || has_cipher_text(content) {
         return false;

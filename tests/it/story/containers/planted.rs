@@ -52,18 +52,41 @@ apiVersion: muster/v1
 kind: Package
 metadata: {name: written}
 spec:
-  version: '1'
+  version: '${content.version}'
   applications:
   - {name: app, version: '1', driver: container, numPartitions: 1, image: 'box:1',
-     args: [tell, --requirepass, mxsecret-argument], env: {DB_PASSWORD: mxsecret-package}}
+     args: [tell, --requirepass, mxsecret-argument], env: {DB_PASSWORD: mxsecret-package},
+     files: {/conf/inline: 'password=mxsecret-inline'},
+     volumes: [{path: /shipped, content: ./shop/shipped, readOnly: true}]}
+  profiles:
+  - name: usual
+    overrides: {app: {env: {PROFILE_PASSWORD: mxsecret-profile}}}
+    parameters: [{name: FIRST_TOKEN, default: mxsecret-default}, {name: SECOND_TOKEN}]
+---
+apiVersion: muster/v1
+kind: Package
+metadata: {name: charted}
+spec:
+  version: '1'
+  applications:
+  - {name: app, version: '1', driver: helm, numPartitions: 1, image: ./shop/chart,
+     values: {auth: {password: mxsecret-value}, env: [{name: DB_PASSWORD, value: mxsecret-item}]}}
 ---
 apiVersion: muster/v1
 kind: Deployment
 metadata: {name: written}
-spec: {package: written, version: '1', targets: {clusters: [north]}, overrides: {app: {env: {API_TOKEN: mxsecret-override}}}}
+spec:
+  package: written
+  version: '${content.version}'
+  targets: {clusters: [north]}
+  parameters: {SECOND_TOKEN: mxsecret-parameter}
+  overrides: {app: {env: {API_TOKEN: mxsecret-override}, files: {/conf/added: 'token: mxsecret-added'}}}
 ";
 
-const FILES: [(&str, &str); 5] = [
+const FILES: [(&str, &str); 8] = [
+    ("shipped/app.ini", "password=mxsecret-shipped\n"),
+    ("chart/Chart.yaml", "apiVersion: v2\nname: chart\nversion: 1.0.0\n"),
+    ("chart/templates/map.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: map}\n"),
     ("compose.yaml", COMPOSE),
     (
         ".env",
@@ -85,8 +108,8 @@ fn await_printed(cluster: &Cluster, name: &str, ends: &[&str]) {
 
 fn plant(cluster: &Cluster) {
     let project = cluster.root().join("shop");
-    fs::create_dir(&project).unwrap();
     for (name, text) in FILES {
+        fs::create_dir_all(project.join(name).parent().unwrap()).unwrap();
         fs::write(project.join(name), text).unwrap();
     }
     let admin = |line: &str| run(cluster, &Vec::from_iter(line.split(' '))).ok();
@@ -102,7 +125,20 @@ fn plant(cluster: &Cluster) {
     let manifests = cluster.root().join("written.yaml");
     fs::write(&manifests, MANIFESTS).unwrap();
     admin(&format!("apply -f {} -y", manifests.display()));
-    await_printed(cluster, "written", &["-package", "-argument", "-override"]);
+    await_printed(
+        cluster,
+        "written",
+        &[
+            "-package",
+            "-argument",
+            "-override",
+            "-inline",
+            "-added",
+            "-profile",
+            "-default",
+            "-parameter",
+        ],
+    );
     let ends =
         ["-entry", "-command", "-literal", "-address", "-file", "-second", "-config", "KeyLine"];
     await_printed(cluster, "shop", &ends);
@@ -138,7 +174,11 @@ fn viewer_finds_no_planted_secret() {
     let [admin, viewer] = ["admin", "eve"].map(|name| {
         Reader::new(&url, &authority, cluster.token(&["--kind", "api", "--name", name]))
     });
-    let (answers, _) = viewer.read_all(&admin.resources(), "1");
+    let resources = admin.resources();
+    let (mut answers, _) = viewer.read_all(&resources, "1");
+    answers.extend(viewer.pull_all(&resources));
+    assert_answered(&admin.pull_all(&resources), ["volume-content", "blobs"], "mxsecret-shipped");
+    assert_answered(&answers, ["volume-content", "blobs"], "DENIED");
     assert_answered(&answers, ["Logs/ReadLines", "acme"], "printed for shop");
     assert_answered(&answers, ["Logs/ListLastLines", "acme"], "B=***");
     assert_answered(&answers, ["Events/List", "acme"], "command run on h1: echo");

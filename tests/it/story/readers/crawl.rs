@@ -98,7 +98,7 @@ impl Reader {
     /// The status and the text of an answer.
     async fn get(&self, path: &str, query: &Query) -> (u16, String) {
         let url = format!("{}{path}", self.url);
-        let request = if self.takes_get(path) {
+        let request = if path.starts_with("/v2/") || self.takes_get(path) {
             self.client.get(url)
         } else {
             self.client.post(url).header("content-type", "application/json").body("{}")
@@ -133,6 +133,34 @@ impl Reader {
         let (status, lines) = self.runtime.block_on(self.get("/v1/Logs/ReadLines", &query));
         assert_eq!(status, 200, "{lines}");
         lines
+    }
+
+    /// Pulls every image among `resources` from every repository, with its blobs. Returns each request with its answer.
+    pub(in crate::story) fn pull_all(&self, resources: &BTreeSet<String>) -> Vec<(String, String)> {
+        let mut answers = Vec::new();
+        let mut get = |path: String| {
+            let (_, text) = self.runtime.block_on(self.get(&path, &Query::new()));
+            let document = serde_json::from_str::<Value>(&text).unwrap_or_default();
+            answers.push((path, text));
+            document
+        };
+        let catalog = get("/v2/_catalog".to_owned());
+        for name in catalog["repositories"].as_array().unwrap().iter().filter_map(Value::as_str) {
+            get(format!("/v2/{name}/tags/list"));
+            for (_, digest) in values("digest", resources).concat() {
+                get(format!("/v2/{name}/referrers/{digest}"));
+                let manifest = get(format!("/v2/{name}/manifests/{digest}"));
+                let parts = manifest["layers"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .chain([&manifest["config"]]);
+                for blob in parts.filter_map(|part| part["digest"].as_str()) {
+                    get(format!("/v2/{name}/blobs/{blob}"));
+                }
+            }
+        }
+        answers
     }
 
     /// Returns each request with its answer, and the calls of viewers that never succeeded. `past` is an earlier revision.
