@@ -174,6 +174,8 @@ fn run() -> io::Result<()> {
             Ok(pid) => tree.modules.insert(pid, index),
             Err(error) => {
                 let message = format!("cannot run {}: {error}", program.path.display());
+                // This is the job's log.
+                drop(writeln!(io::stderr(), "{message}"));
                 tell(&mut events, &InitEvent::StartFailed { module: program.module, message })?;
                 tree.kill();
                 return tree.reap(&mut events, None);
@@ -232,6 +234,7 @@ const BUSY_RETRY_MS: u64 = 20;
 /// Starts a module. Waits while the executable is busy: a process that the agent is forking may
 /// still have it open for writing.
 fn start(program: &Program, input: Option<fs::File>) -> io::Result<i32> {
+    super::interpreter::check(&program.path)?;
     let mut command = program.command();
     if let Some(input) = input {
         command.stdin(input);

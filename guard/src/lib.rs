@@ -60,6 +60,7 @@ mod health;
 mod host_user;
 mod init;
 mod init_process;
+mod interpreter;
 mod job_sockets;
 mod join;
 mod running_job;

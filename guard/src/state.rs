@@ -78,6 +78,9 @@ impl JobExit {
         let module = self.module.as_deref().unwrap_or("a module");
         if self.message.is_empty() {
             self.message = match (self.code, self.signal) {
+                (Some(127), _) => format!(
+                    "{module} ended with code 127, which usually means that it lacks a program or library: see its log"
+                ),
                 (Some(code), _) => format!("{module} ended with code {code}"),
                 (None, Some(signal)) => format!("{module} was terminated by signal {signal}"),
                 (None, None) => format!("{module} ended"),

@@ -42,7 +42,9 @@ fn push(cluster: &Cluster) -> String {
 
 /// Applies a version that listens on these addresses, and waits for the result.
 fn release(cluster: &Cluster, image: &str, version: &str, bind: &str) -> CommandOutput {
+    // `node` may lie in a build folder that only root can enter. Traefik runs as `nobody`.
     let application = json!({
+        "user": "root",
         "name": "bank", "version": version, "driver": "exec", "image": image, "numPartitions": 1, "stateless": true, "stopGrace": "100ms",
         "ports": { "http": "auto" }, "env": { "VERSION": version, "BIND": bind },
         "readinessProbe": { "httpGet": { "path": "/", "port": "http" }, "periodSeconds": 1, "timeoutSeconds": 5 },
@@ -144,7 +146,7 @@ fn single_copy_serves_through_an_update_and_a_renewal() {
     let (mut steps, mut cluster, [from, to]) =
         (Steps::begin("routes"), tenant(1), job_port_flags());
     let address = format!("--set=network.address={ADDRESS}");
-    cluster.add_agent("acme", "h1", &[&address, &from, &to, "--set=executables.user=nobody"]);
+    cluster.add_agent("acme", "h1", &[&address, &from, &to, "--set=executables.allow_root=true"]);
     if !require_containers(&cluster, "h1") {
         return;
     }
