@@ -8,14 +8,16 @@ use model::Clock as _;
 use std::{
     ffi::OsStr,
     fs::{self, File},
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Output, Stdio},
     sync::Arc,
     time::Duration,
 };
 use tempfile::TempDir;
-use tokio::process::{Child, Command};
+use tokio::{
+    net::TcpSocket,
+    process::{Child, Command},
+};
 use tonic::transport::Channel;
 
 pub(crate) const TENANT: &str = "acme";
@@ -57,14 +59,16 @@ pub(crate) fn command(program: impl AsRef<OsStr>, cores: Option<&String>) -> Com
     command
 }
 
-/// Addresses on loopback that are free now.
+/// Addresses on loopback that stay reserved until this process ends, also while their node is down.
 pub(crate) fn free_addresses(count: usize) -> Result<Vec<String>> {
-    // Below the ports of outgoing connections, of which thousands are made while a node is down.
-    let first = 10_000 + (std::process::id() % 80) as u16 * 100;
-    let all = (first..20_000).map(|port| format!("127.0.0.1:{port}"));
-    let free: Vec<_> = all.filter(|addr| TcpListener::bind(addr).is_ok()).take(count).collect();
-    ensure!(free.len() == count, "no ports are free");
-    Ok(free)
+    // The kernel gives a bound port to no other program or connection. A server can share it, as nothing listens on it.
+    let reserve = |_| -> Result<String> {
+        let socket = Box::leak(Box::new(TcpSocket::new_v4()?));
+        socket.set_reuseaddr(true)?;
+        socket.bind(([127, 0, 0, 1], 0).into())?;
+        Ok(socket.local_addr()?.to_string())
+    };
+    (0..count).map(reserve).collect()
 }
 
 /// The wall clock, for TLS.
