@@ -28,7 +28,8 @@ fn figure(table: &str, title: &str) -> f64 {
 
 #[test]
 fn small_fleet_is_deployed_and_updated_and_survives_restarts() {
-    check_fleet(20);
+    // With more sites, the first wave of an update would soak for a minute.
+    check_fleet(10);
 }
 
 /// Its state is large enough for the thread that applies entries. It takes minutes, so it is a long story.
