@@ -115,6 +115,12 @@ impl Site {
         cluster.stop_node(0);
         cluster.set_binary(PathBuf::from(BINARY));
         cluster.restart_node(0);
+        // A push at the earlier level would not count as an admin's choice.
+        until("the newest level is in force", 60, || {
+            let status = cluster.ask(&[0], &["control", "status"]);
+            let level = status.and_then(|status| tests::number(&status["rules"]));
+            level == Some(model::FEATURE_LEVEL_MAX as u64)
+        });
         let version = env!("CARGO_PKG_VERSION");
         let programs = image(cluster, "muster", version, &fs::read(BINARY).unwrap(), false);
         self.muster(&["image", "push", &programs]);
