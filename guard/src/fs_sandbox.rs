@@ -6,7 +6,7 @@
 //! the job's own data and images into their usual places. Landlock prevents the job from unmounting
 //! the cover, which root could do, and from reading the folder through another process. The rest of
 //! the host stays as the user's rights allow, except that the job cannot mount anything or gain
-//! rights through a program.
+//! rights through a program. An unprivileged job also gets its own temporary folders and IPC.
 //!
 //! If the kernel rejects mounts, landlock alone blocks the folder. Landlock can only allow paths.
 //! So it allows everything that lies beside the agent's folder and its parents when the job starts.
@@ -29,9 +29,10 @@ use landlock::{
     ABI, Access, AccessFs, BitFlags, CompatLevel, Compatible, PathBeneath, Ruleset, RulesetAttr,
     RulesetCreatedAttr, RulesetError,
 };
+use nix::errno::Errno;
 use nix::fcntl::{OFlag, open};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sched::CloneFlags;
+use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::Mode;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use nix::unistd::Uid;
@@ -47,6 +48,14 @@ const KNOWN: ABI = ABI::V7;
 pub(crate) const NO_MOUNTS: &str = "no mounts";
 /// Name of the mount that covers the agent's folder.
 const COVER: &str = "muster";
+/// The places in which every user may leave data, with the file systems that give a job its own. The kernel charges
+/// these to the job's memory, and frees them with its last process.
+const TEMPORARY: [(&str, &str, &str); 4] = [
+    ("/tmp", "tmpfs", "mode=1777"),
+    ("/var/tmp", "tmpfs", "mode=1777"),
+    ("/dev/shm", "tmpfs", "mode=1777"),
+    ("/dev/mqueue", "mqueue", ""),
+];
 /// Entries allowed in each parent folder if landlock works alone. Further ones are blocked.
 const ENTRIES_MAX: usize = 10_000;
 
@@ -100,8 +109,7 @@ impl FsAccess {
         if contained && let Err(error) = mounts.and_then(Mounts::show_own_processes) {
             shortfalls.push(format!("the job sees the host's /proc: {error}"));
         }
-        let closed = user.and_then(|user| user.closed_above(&self.folder));
-        let covered = mounts.map_err(io::Error::from).and_then(|mounts| mounts.cover(self, closed));
+        let covered = mounts.map_err(io::Error::from).and_then(|mounts| mounts.cover(self, user));
         if let Some(Err(error)) = own_ids.map(OriginalIds::restore) {
             shortfalls.push(format!("the job sees itself as root: {error}"));
         }
@@ -185,15 +193,40 @@ impl Mounts {
         mount(Some("proc"), "/proc", Some("proc"), flags, NONE)
     }
 
-    /// Covers the agent's folder with an empty one, and mounts the job's own folders into it. A `closed` folder
-    /// above it is covered too, because the job could not pass it.
-    fn cover(self, access: &FsAccess, closed: Option<&Path>) -> io::Result<()> {
+    /// Separates the temporary files and IPC of this job from those of the others with its user.
+    fn keep_apart(self) -> nix::Result<()> {
+        match unshare(CloneFlags::CLONE_NEWIPC) {
+            // The kernel was built without IPC namespaces.
+            Ok(()) | Err(Errno::EINVAL) => {}
+            Err(error) => return Err(error),
+        }
+        let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
+        for (path, kind, options) in TEMPORARY {
+            match mount(Some(kind), path, Some(kind), flags, Some(options)) {
+                // The host lacks the folder or the file system.
+                Ok(()) | Err(Errno::ENOENT | Errno::ENODEV) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Covers the agent's folder with an empty one, and mounts the job's own folders into it. A folder above it that
+    /// is closed to `user` is covered too, because the job could not pass it.
+    fn cover(self, access: &FsAccess, user: Option<&HostUser>) -> io::Result<()> {
         // Opened while they are still visible.
         let own: Vec<_> = access.granted().collect();
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-        if let Some(closed) = closed {
-            mount(Some(COVER), closed, Some("tmpfs"), flags, Some("mode=0755"))?;
+        if let Some(user) = user {
+            // The agent's folder may lie in a temporary one, or be a link into it.
+            let target = fs::canonicalize(&access.folder)?;
+            self.keep_apart()?;
+            fs::create_dir_all(target)?;
             fs::create_dir_all(&access.folder)?;
+            if let Some(closed) = user.closed_above(&access.folder) {
+                mount(Some(COVER), closed, Some("tmpfs"), flags, Some("mode=0755"))?;
+                fs::create_dir_all(&access.folder)?;
+            }
         }
         mount(Some(COVER), &access.folder, Some("tmpfs"), flags, Some("mode=0755"))?;
         let shown = own.iter().try_for_each(|(path, file, writes)| show(path, file, *writes));
