@@ -85,6 +85,7 @@ const TESTS: &[Test] = &tests![
     forward::only_the_jobs_own_sockets_are_reached,
     unprivileged::job_and_its_commands_get_only_their_own_files,
     unprivileged::job_of_an_earlier_agent_stays_root_until_its_next_version,
+    unprivileged::migration_gets_the_files_of_root,
     unprivileged::root_needs_the_permission_of_the_host,
     fs_sandbox::job_cannot_access_the_agents_folder,
     fs_sandbox::landlock_alone_protects_the_folder_without_mounts,

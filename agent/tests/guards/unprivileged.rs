@@ -1,7 +1,7 @@
 //! Executables that do not run as root, and the permission for those that do.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
 use agent::driver::conformance::{must, name, until};
 use agent::driver::{Driver, DriverKind, JobSpec, SecretVariable};
@@ -21,6 +21,9 @@ can "read root's file" 'cat "$OUTER/private"'
 can "read the agent's key" 'cat "$OUTER/agent/identity/key"'
 can "read another job's data" 'cat "$OUTER/agent/data/other/rows"'
 can "read the memory of its init process" 'cat /proc/1/environ'
+can "see the host's temporary files" 'test -e "$SHARED"'
+can "use the host's IPC" 'test "$(readlink /proc/self/ns/ipc)" = "$IPC"'
+can "keep temporary files" 'mktemp -p /tmp && mktemp -p /var/tmp && mktemp -p /dev/shm'
 echo end
 "#;
 
@@ -41,6 +44,11 @@ pub(crate) async fn job_and_its_commands_get_only_their_own_files() {
     let mut spec = fixture.plain(DriverKind::Exec, "/bin/sh".into());
     spec.modules[0].args = vec!["-c".to_owned(), format!("{TRIES} exec sleep 1000")];
     spec.modules[0].env.push(("OUTER".into(), outer.path().display().to_string()));
+    let shared = tempfile::NamedTempFile::new_in("/tmp").unwrap();
+    let ipc = fs::read_link("/proc/self/ns/ipc").unwrap();
+    for (variable, path) in [("SHARED", shared.path()), ("IPC", ipc.as_path())] {
+        spec.modules[0].env.push((variable.into(), path.display().to_string()));
+    }
     (spec.process.user, spec.data_dir) = (model::UNPRIVILEGED.into(), fixture.path("data/own"));
     spec.process.files.insert("conf/main".into(), "text".into());
     let command = ["/bin/sh", "-c", "test $(id -u) = 65534"].map(str::to_owned).into();
@@ -53,9 +61,10 @@ pub(crate) async fn job_and_its_commands_get_only_their_own_files() {
 
     // 400 is the capability for ports below 1024.
     let able = "65534:65534 0000000000000400\ncan change earlier data\ncan change its files\n";
-    assert_eq!(fixture.stdout(&job).await, format!("{able}can read its secret\nend\n"));
+    let end = "can keep temporary files\nend\n";
+    assert_eq!(fixture.stdout(&job).await, format!("{able}can read its secret\n{end}"));
     let of_command = fixture.command(&job, &["/bin/sh", "-c", TRIES], None).await;
-    assert_eq!(of_command, (format!("{able}end\n"), Some(0)));
+    assert_eq!(of_command, (format!("{able}{end}"), Some(0)));
     until(&*fixture.driver, &job, "its probe", |state| state.unready.is_none()).await;
     assert_eq!(
         fs::metadata(outer.path().join("private")).unwrap().uid(),
@@ -84,6 +93,22 @@ pub(crate) async fn job_of_an_earlier_agent_stays_root_until_its_next_version() 
         fixture.until_stdout(&job, user).await;
         must(fixture.driver.stop(&job, 0).await, "stop");
     }
+}
+
+pub(crate) async fn migration_gets_the_files_of_root() {
+    if !prerequisites::require(is_root(), "run as root") {
+        return;
+    }
+    let fixture = GuardedFixture::open(DriverKind::Exec).await;
+    let mut spec = fixture.plain(DriverKind::Exec, "/bin/sh".into());
+    (spec.slot, spec.process.user) = (model::Slot::Run(1).to_string(), model::UNPRIVILEGED.into());
+    let files = ["imported", "in-use"].map(|file| spec.data_dir.join(file));
+    fs::create_dir_all(&spec.data_dir).unwrap();
+    for (file, owner) in files.iter().zip([0, 999]) {
+        fs::write(file, "x").and_then(|()| chown(file, Some(owner), None)).unwrap();
+    }
+    must(fixture.driver.prepare(&name("migration"), spec).await, "prepare");
+    assert_eq!(files.map(|file| fs::metadata(file).unwrap().uid()), [65_534, 999]);
 }
 
 pub(crate) async fn root_needs_the_permission_of_the_host() {

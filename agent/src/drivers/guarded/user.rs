@@ -52,22 +52,22 @@ impl GuardedDriver {
 /// from a host with another account. Only a job that `is_new` pays for a look at all of them.
 pub(super) fn hand_over(spec: &JobSpec, user: &HostUser, is_new: bool) -> io::Result<()> {
     let top = &spec.data_dir;
-    let is_foreign = |found: io::Result<fs::Metadata>| found.is_ok_and(|own| own.uid() != user.uid);
-    let mut sample = fs::read_dir(top)?.flatten().take(SAMPLE_MAX);
     let slot = top.file_name().and_then(|name| DataFolder::parse_name(name.to_str()?));
-    let is_due = if spec.is_task() && !matches!(slot, Some((Slot::Run(_), _))) {
-        // The folder is an application's, which keeps its files.
-        sample.next().is_none()
-    } else {
-        is_new || is_foreign(fs::metadata(top)) || sample.any(|entry| is_foreign(entry.metadata()))
-    };
+    let is_migration = spec.is_task() && !matches!(slot, Some((Slot::Run(_), _)));
+    // The previous version may still run during a migration. Only root can do without owning its files.
+    let is_taken =
+        |found: &fs::Metadata| found.uid() != user.uid && (!is_migration || found.uid() == 0);
+    let mut sample = fs::read_dir(top)?.flatten().take(SAMPLE_MAX);
+    let is_due = is_new
+        || is_taken(&fs::metadata(top)?)
+        || sample.any(|entry| entry.metadata().is_ok_and(|found| is_taken(&found)));
     if !is_due {
         return Ok(());
     }
     // A folder comes after its entries, so the next start continues an interrupted walk.
     walk_and_return(Path::new(""), top, &mut |entry| {
         let is_complete = entry.children.is_some() || !entry.found.is_dir();
-        if is_complete && entry.found.uid() != user.uid {
+        if is_complete && is_taken(entry.found) {
             lchown(entry.at, Some(user.uid), Some(user.gid))?;
         }
         Ok(())
