@@ -11,7 +11,7 @@ impl BackupPolicy {
 }
 
 impl State {
-    /// Rejects a policy whose login reaches several clusters without consent, also through other policies.
+    /// Finds a policy whose login reaches several clusters without consent, also through other policies.
     ///
     /// # Errors
     /// Two of those clusters.

@@ -113,10 +113,9 @@ impl Decision<'_> {
             let rejection = Code::InUse.reject(message).at(field).with("by", by);
             return Err(Rejection { remedy: remedy.to_owned(), ..rejection });
         }
-        // A policy whose deployment has got a folder or a second cluster since shows a problem, and may be applied again.
+        // A policy whose deployment has got a folder since shows a problem, and may be applied again.
         if !self.state.backup_policies(tenant).any(|(_, stored)| stored == policy) {
             self.state.check_host_paths(tenant, policy)?;
-            self.state.check_shared_login(tenant, name, policy)?;
         }
         let mut known = self.state.backup_policies(tenant);
         if !known.any(|(_, own)| own.password == policy.password)
