@@ -37,6 +37,8 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             Key::Tenant(tenant) | Key::Deployment(tenant, _) | Key::Package(tenant, _, _) => {
                 route.tenant(tenant).own = true;
             }
+            // New volumes on any cluster have waited for it.
+            Key::Host(tenant, _) if reveals_past(change) => route.all_clusters(state, tenant),
             // A fleet that connects again needs the processor for its sessions.
             Key::Host(..) if is_only_session(change) => {}
             // The host's current cluster, and former clusters whose jobs or volumes it still has.
@@ -65,8 +67,7 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             }
             // It has come for another architecture, for which jobs may be waiting.
             Key::Image(tenant, _) if change.before.is_some() && change.after.is_some() => {
-                let all = state.clusters.iter().filter(|((of, _), _)| of == tenant);
-                route.tenant(tenant).clusters.extend(all.map(|((_, name), _)| name.clone()));
+                route.all_clusters(state, tenant);
             }
             // Its hosts may get other proxies, and other times for their windows.
             Key::Object(tenant, ObjectKind::Site, site) => {
@@ -131,6 +132,13 @@ fn is_only_step(change: &RowChange) -> bool {
     was.pending.is_some() && is_under_way && was.meta == is.meta
 }
 
+/// Whether a host that a restored backup lacks has reported its data, or was given up.
+fn reveals_past(change: &RowChange) -> bool {
+    let is_unknown =
+        |row: &Option<Row>| matches!(row, Some(Row::Host(host)) if host.has_unknown_past());
+    is_unknown(&change.before) && !is_unknown(&change.after)
+}
+
 fn is_only_session(change: &RowChange) -> bool {
     matches!((&change.before, &change.after), (Some(Row::Host(was)), Some(Row::Host(is))) if is.differs_only_in_session(was))
 }
@@ -150,6 +158,11 @@ fn is_only_summary(change: &RowChange) -> bool {
 }
 
 impl WakeTargets {
+    fn all_clusters(&mut self, state: &State, tenant: &Name) {
+        let all = state.clusters.iter().filter(|((of, _), _)| of == tenant);
+        self.tenant(tenant).clusters.extend(all.map(|((_, name), _)| name.clone()));
+    }
+
     fn tenant(&mut self, tenant: &Name) -> &mut TenantWakeTargets {
         self.tenants.entry(tenant.clone()).or_default()
     }

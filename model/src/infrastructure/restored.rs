@@ -13,6 +13,9 @@ use crate::{
 /// The value of [`APPROVAL`] for a machine that joined in a lost history.
 const FORGOTTEN: &str = "restored";
 
+/// An annotation of such a host that outlasts its approval, because its report comes only after that.
+const RESTORED: &str = "muster/restored";
+
 /// Certificates have whole seconds, and the clocks of control nodes differ. In ms.
 const CLOCK_SLACK_MS: u64 = 60_000;
 
@@ -32,9 +35,27 @@ impl Host {
     pub fn is_forgotten(&self) -> bool {
         self.meta.annotations.get(APPROVAL).is_some_and(|own| own == FORGOTTEN)
     }
+
+    /// Whether its machine joined in a lost history, approved or not.
+    pub fn was_forgotten(&self) -> bool {
+        self.meta.annotations.contains_key(RESTORED)
+    }
+
+    /// Whether its machine joined in a lost history, and may have data and jobs that it has yet to report.
+    pub fn has_unknown_past(&self) -> bool {
+        self.was_forgotten()
+            && *self.reported_for == Revision(0)
+            && self.state != HostState::Untrusted
+    }
 }
 
 impl State {
+    /// The hosts of a tenant whose machines joined in a lost history.
+    pub(crate) fn forgotten_hosts(&self, tenant: &Name) -> Vec<&Host> {
+        let keys = self.index.forgotten.range((tenant.clone(), Name::first())..);
+        keys.take_while(|key| key.0 == *tenant).filter_map(|key| self.hosts.get(key)).collect()
+    }
+
     /// Whether a machine became this host in a lost history, and no operator has sent it away since.
     pub fn has_forgotten(&self, (tenant, host): (&Name, &Name), machine: CertifiedMachine) -> bool {
         let Some(from) = *self.globals.restored_from else { return false };
@@ -77,7 +98,11 @@ impl State {
     pub fn request_of_forgotten(&self, at: (&Name, &Name), key: Digest) -> Option<Command> {
         let is_free =
             self.tenants.contains(at.0) && self.host(at.0, at.1).is_none_or(Host::is_unclaimed);
-        let annotations = [(APPROVAL, FORGOTTEN.to_owned()), (CLAIM, self.claim_of(key))];
+        let annotations = [
+            (APPROVAL, FORGOTTEN.to_owned()),
+            (RESTORED, "true".to_owned()),
+            (CLAIM, self.claim_of(key)),
+        ];
         let annotations = annotations.map(|(name, value)| (name.to_owned(), value));
         is_free.then(|| self.claim_command(at, annotations.into()))
     }

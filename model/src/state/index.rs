@@ -69,6 +69,8 @@ pub(crate) struct Index {
     pub(crate) restoring: OrdSet<VolumeKey>,
     /// Jobs that are newer than a restored backup, each with its host.
     pub(crate) newer: OrdSet<(JobKey, Name)>,
+    /// Hosts whose machines joined after a restored backup.
+    pub(crate) forgotten: OrdSet<ScopedName>,
     /// Failed jobs that are retried.
     pub(crate) retrying: OrdSet<RetryKey>,
     /// Deployments on each cluster, by (tenant, cluster, deployment).
@@ -253,6 +255,7 @@ impl State {
     pub(crate) fn put_host(&mut self, key: ScopedName, host: Option<Host>) {
         let before = self.hosts.get_arc(&key).cloned();
         self.index_host(&key, before.as_deref(), host.as_ref());
+        self.index_forgotten(&key, before.as_deref(), host.as_ref());
         self.move_newer(&key.1, before.as_deref(), host.as_ref());
         let contact_before = before.as_deref().is_some_and(in_contact);
         let contact_after = host.as_ref().is_some_and(in_contact);

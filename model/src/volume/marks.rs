@@ -116,6 +116,7 @@ pub struct DataConflict {
 enum Cause {
     Copy(CopyConflict),
     Unreported(Name),
+    Forgotten(Name),
     Awaited,
 }
 
@@ -161,6 +162,13 @@ impl fmt::Display for DataConflict {
                 );
             }
             Cause::Awaited => return crate::Hold::Volume(volume.to_string()).fmt(f),
+            Cause::Forgotten(host) => {
+                return write!(
+                    f,
+                    "host {host} joined after the restored backup, and may have its volume {volume}; \
+                     let it connect by `muster host approve {host}`, or delete the host"
+                );
+            }
             Cause::Copy(doubt) => {
                 write!(f, "its volume {volume} on host {} {}", volume.host, doubt.as_str())?;
             }
@@ -260,6 +268,16 @@ fn doubt_of_disk(state: &State, key: &JobKey, workload: &Workload) -> Option<Dat
     })
 }
 
+/// The cluster of a forgotten host is unknown, so any volume that would begin empty may be there.
+fn doubt_of_forgotten_host(state: &State, key: &JobKey, id: &VolumeId) -> Option<DataConflict> {
+    if state.is_before(18) {
+        return None;
+    }
+    let row = state.forgotten_hosts(&key.tenant).into_iter().find(|row| row.has_unknown_past())?;
+    let volume = VolumeKey::of(key, id.clone(), &row.meta.name);
+    Some(DataConflict::new(state, volume, Cause::Forgotten(row.meta.name.clone())))
+}
+
 fn doubt_since_restore(
     state: &State,
     key: &JobKey,
@@ -299,6 +317,9 @@ fn doubt_since_restore(
     if copies.iter().any(is_settled) && (state.is_before(16) || open.is_none() && unknown.is_none())
     {
         return None;
+    }
+    if let Some(doubt) = unknown.and_then(|id| doubt_of_forgotten_host(state, key, id)) {
+        return Some(doubt);
     }
     let has_data = !copies.is_empty() || !declared.is_empty();
     // Most data folders stay empty, so their jobs wait only for hosts that are about to report.

@@ -1,6 +1,6 @@
-//! The index of jobs that are newer than a restored backup.
+//! The index of jobs and hosts that are newer than a restored backup.
 
-use super::in_contact;
+use super::{ScopedName, in_contact};
 use crate::{Host, JobKey, Name, NewerJob, State, job::newer::part_of};
 
 impl State {
@@ -8,6 +8,19 @@ impl State {
     pub(super) fn mark_newer(&mut self, key: &JobKey) {
         if self.has_newer_jobs(&key.tenant, &key.deployment, Some(&key.cluster)) {
             self.dirty.deployment_clusters.insert(part_of(key));
+        }
+    }
+
+    pub(super) fn index_forgotten(
+        &mut self,
+        key: &ScopedName,
+        before: Option<&Host>,
+        after: Option<&Host>,
+    ) {
+        if after.is_some_and(Host::was_forgotten) {
+            self.index.forgotten.insert(key.clone());
+        } else if before.is_some_and(Host::was_forgotten) {
+            self.index.forgotten.remove(key);
         }
     }
 

@@ -263,7 +263,7 @@ impl<'a> FleetView<'a> {
         let row = self.hosts().find(|host| first == host.meta.name.as_str())?;
         found.text = if row.is_forgotten() {
             format!(
-                "Host {first} joined after the restored backup, and keeps its jobs. Check that it is still yours, and run `muster host approve {first}`; or delete the host, which stops them."
+                "Host {first} joined after the restored backup, and keeps its jobs. Jobs with new volumes wait for it. Check that it is still yours, and run `muster host approve {first}`; or delete the host, which stops them."
             )
         } else {
             // Any machine can ask for a name, so the operator needs more to tell which one has.
