@@ -290,7 +290,8 @@ fn verb(order: &model::ScheduledState) -> String {
 /// `show accepted acme/h1`: the addresses that the cluster-only ports of a host accept.
 fn accepted(state: &model::State, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;
-    Ok(format!("[{}]\n", state.cluster_addresses_for(&tenant, &host).join(", ")))
+    let kept = if state.keeps_cluster_addresses(&tenant, &host) { " and earlier ones" } else { "" };
+    Ok(format!("[{}]{kept}\n", state.cluster_addresses_for(&tenant, &host).join(", ")))
 }
 
 fn remaining(state: &model::State, words: &mut ScriptWords) -> ParseResult<String> {

@@ -2,13 +2,30 @@
 
 use std::collections::BTreeSet;
 
+use api::v1;
 use guard::network::{CLUSTER_ADDRESSES, HOST, HostPort, Member, OrderedMembers};
 use model::Protocol;
 use storage::Disk;
 
 use super::AgentLoop;
 
+const ADDRESSES_BYTES_MAX: u64 = 1 << 20;
+
 impl<D: Disk> AgentLoop<D> {
+    /// Takes the addresses that cluster-only ports accept.
+    pub(super) async fn accept_cluster_addresses(&mut self, machine: &v1::MachineOrders) {
+        let mut addresses = machine.cluster_addresses.clone();
+        if machine.keeps_addresses {
+            let path = self.config.data.join(CLUSTER_ADDRESSES);
+            let text =
+                self.deps.disk.read_file(&path, ADDRESSES_BYTES_MAX).await.unwrap_or_default();
+            addresses.extend(serde_json::from_slice::<Vec<String>>(&text).unwrap_or_default());
+            addresses.sort();
+            addresses.dedup();
+        }
+        self.unsaved_cluster_addresses = addresses;
+    }
+
     /// Saves the addresses that cluster-only ports accept. They outlast a reboot, because a site may start without its
     /// uplink.
     async fn save_cluster_addresses(&mut self) {

@@ -193,7 +193,7 @@ impl<D: Disk> AgentLoop<D> {
         if let Some(machine) = machine.filter(|_| !set_refused) {
             self.machine.accept(&machine);
             self.peers.accept(machine.peers.as_ref());
-            self.unsaved_cluster_addresses.clone_from(&machine.cluster_addresses);
+            Box::pin(self.accept_cluster_addresses(&machine)).await;
             Box::pin(self.accept_download_rate(machine.download_bytes_per_second)).await;
         }
         if let Some(routing) = routing.filter(|_| !set_refused) {

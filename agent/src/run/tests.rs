@@ -1,6 +1,7 @@
 //! The agent's main loop on a fake host without a network: events in, running jobs out.
 
 mod downloads;
+mod networks;
 
 use api::v1::control_message::Message;
 use api::{Tcp, v1};

@@ -1,6 +1,6 @@
 //! The hosts that a host may talk to.
 
-use crate::{Component, Host, HostState, Name, State};
+use crate::{Component, Host, HostState, Name, Revision, State};
 
 impl Component {
     /// Kind of the port on which an agent listens for its peers. The name is its number.
@@ -45,6 +45,23 @@ impl State {
     pub fn has_cluster_ports(&self, tenant: &Name, host: &Name) -> bool {
         let mut copies = self.jobs_on(tenant, host).flat_map(|(_, job)| &job.placements);
         copies.any(|copy| copy.host == *host && copy.scheduled.workload.process.has_cluster_ports())
+    }
+
+    /// Whether such ports also keep their earlier addresses, because a restore may have lost a member of the cluster.
+    /// A distrusted member ends that, so that it is shut out at once.
+    pub fn keeps_cluster_addresses(&self, tenant: &Name, host: &Name) -> bool {
+        let Some(name) = self.cluster_of(tenant, host) else { return false };
+        let may_belong = |row: &Host| {
+            row.has_unknown_past()
+                || row.is_trusted_neighbour()
+                    && self.cluster_of(tenant, &row.meta.name).is_none()
+                    && row.newer_jobs.iter().any(|job| job.key.cluster == *name)
+        };
+        let may_lack_member = *self.globals.unconfirmed_restore != Revision(0)
+            || self.forgotten_hosts(tenant).into_iter().any(may_belong);
+        let members = self.cluster(tenant, name).into_iter().flat_map(|row| &row.spec.members);
+        let mut rows = members.filter_map(|member| self.host(tenant, member));
+        may_lack_member && rows.all(|row| row.state != HostState::Untrusted)
     }
 
     /// The addresses that such ports of a host accept; none if it has no such port.
