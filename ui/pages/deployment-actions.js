@@ -43,6 +43,8 @@ export function rollBack({ meta: { name, resource } }, { generations, rollback_t
                 generation: values.to,
                 with_targets: values.with_targets,
                 with_data: values.with_data || undefined,
+                // The plan warns of a changed password before its button restores the data.
+                allow_removal: values.with_data ? [/** @type {const} */ ("password")] : undefined,
                 reason: values.reason,
               }),
             ],

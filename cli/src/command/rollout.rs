@@ -349,6 +349,7 @@ pub(super) async fn rollback(
             with_data,
             if_revision: None,
             at_revision,
+            allow_removal: session.allow_removal(at_revision),
             reason: reason.clone().unwrap_or_default(),
             validate_only,
             request_id,

@@ -46,7 +46,11 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
     });
     let plan =
         asked.with_data.then(|| data::DataPlan::of(state, &tenant, found, None, target.spec));
-    let restore = plan.map(|plan| plan.command(&tenant, &name)).transpose()?;
+    let restore = plan.as_ref().map(|plan| plan.command(&tenant, &name)).transpose()?;
+    if let Some(plan) = plan.filter(|_| !asked.validate_only) {
+        let warning = plan.password_warning(state, (&tenant, found), [target.spec; 2]);
+        data::check_consent(warning, &asked.allow_removal)?;
+    }
     // A rollback that has failed on the later version's data gets a second attempt with its own.
     let has_failed = found.rollout.as_ref().is_some_and(|rollout| rollout.has_failed())
         && target::before_update(found).is_some();

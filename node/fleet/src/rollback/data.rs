@@ -1,9 +1,9 @@
 //! The copies that a rollback with data restores, and the data that it leaves as it is.
 
 use super::target::{RollbackTarget, before_update};
-use api::{schedule::local_text, v1};
+use api::{reason::NOT_CONFIRMED, schedule::local_text, v1};
 use model::{
-    BackupKey, Command, Contact, CopyEventKind, CopyState, Deployment, DeploymentSpec, Name,
+    BackupKey, Class, Command, Contact, CopyEventKind, CopyState, Deployment, DeploymentSpec, Name,
     Placement, Rejection, RestartPolicy, RestoreCommand, RestoreSet, ReturnCopies, Revision, State,
     UpdateCopy, VolumeCommand, rejection::Code,
 };
@@ -309,4 +309,22 @@ impl<'a> DataPlan<'a> {
         };
         all.into_iter().filter_map(warning).collect()
     }
+}
+
+/// Rejects a rollback that has a [`DataPlan::password_warning`], unless the request allows it.
+pub(super) fn check_consent(
+    warning: Option<v1::Warning>,
+    allowed: &[i32],
+) -> Result<(), Rejection> {
+    let is_allowed = allowed.contains(&i32::from(v1::RemovalKind::Password));
+    let Some(warning) = warning.filter(|_| !is_allowed) else { return Ok(()) };
+    let message = format!("nothing changed, because {}", warning.message);
+    let remedy =
+        "if you will do that, or the data has no such password, add --allow-removal password";
+    Err(node_core::grpc_status::rejection(
+        Class::FailedPrecondition,
+        NOT_CONFIRMED,
+        &message,
+        remedy,
+    ))
 }

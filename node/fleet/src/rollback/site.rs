@@ -1,21 +1,15 @@
 //! The pin of one site, and its rollback.
 
 use super::{
-    data::{DataPlan, migration_warning},
+    data::{DataPlan, check_consent, migration_warning},
     target::{RollbackTarget, before_update, further_back, other_program},
 };
-use api::{
-    reason::{NOT_CONFIRMED, bad_field},
-    v1,
-};
+use api::{reason::bad_field, v1};
 use model::{
-    Class, Command, Deployment, InfrastructureCommand, Key, Name, PinAction, PinRequest, Rejection,
+    Command, Deployment, InfrastructureCommand, Key, Name, PinAction, PinRequest, Rejection,
     Revision, RolloutPhase, State,
 };
-use node_core::{
-    grpc_status::rejection,
-    rows::{deployment_named, unknown},
-};
+use node_core::rows::{deployment_named, unknown};
 
 /// A deployment on the cluster that a request names.
 struct Site<'a> {
@@ -109,15 +103,8 @@ pub fn pin(state: &State, asked: &v1::PinRequest) -> Result<Command, Rejection> 
     let pin = site.command(PinAction::RollBack(generation), &asked.reason);
     let Some(target) = target.filter(|_| asked.with_data) else { return Ok(pin) };
     let restore = site.data_plan(state, target).command(&site.tenant, &site.row.meta.name)?;
-    let is_allowed = asked.allow_removal.contains(&i32::from(v1::RemovalKind::Password));
-    if !is_allowed
-        && !asked.validate_only
-        && let Some(warning) = site.password_warning(state, target)
-    {
-        let message = format!("nothing changed, because {}", warning.message);
-        let remedy =
-            "if you will do that, or the data has no such password, add --allow-removal password";
-        return Err(rejection(Class::FailedPrecondition, NOT_CONFIRMED, &message, remedy));
+    if !asked.validate_only {
+        check_consent(site.password_warning(state, target), &asked.allow_removal)?;
     }
     let commands = vec![pin, restore];
     Ok(match asked.at_revision {

@@ -227,7 +227,7 @@ fn an_update_that_stays_although_it_keeps_crashing_names_the_way_back() {
 }
 
 #[test]
-fn data_of_one_site_that_is_older_than_a_password_needs_consent() {
+fn data_that_is_older_than_a_password_needs_consent() {
     for changed in [None, Some("web.TOKEN"), Some("secret db")] {
         let (mut sites, data) = (Sites::running(), VolumeId::Named(name("data")));
         add_project(&mut sites, &[("21", 1), ("22", 1), ("32", 2)]);
@@ -245,6 +245,16 @@ fn data_of_one_site_that_is_older_than_a_password_needs_consent() {
             None => {}
         }
         sites.come_to_rest();
+
+        // A rollback of all sites brings a Compose password back, but not the value of a secret.
+        if changed != Some("web.TOKEN") {
+            let mut all = v1::RollbackDeploymentRequest { with_data: true, ..plain_rollback(0) };
+            let rejection = rollback::command(&sites.fleet.state, &all).err();
+            let is_asked = rejection.map(|rejection| rejection.message.contains("secret db,"));
+            assert_eq!(is_asked, changed.map(|_| true));
+            all.allow_removal.push(v1::RemovalKind::Password.into());
+            rollback::command(&sites.fleet.state, &all).unwrap();
+        }
 
         let mut asked = v1::PinRequest { with_data: true, ..request("c01", true) };
         if let Some(changed) = changed {
