@@ -134,7 +134,7 @@ pub(super) async fn run(
     };
     if request.shares_loopback {
         // Before the answer, so that the program's first connection finds the host's ports.
-        let mut loopback = tcp::SharedLoopback::new(network.clone(), peer.clone(), &request);
+        let mut loopback = tcp::SharedLoopback::new(network.clone(), peer.clone(), &request).await;
         loopback.update().await;
         listeners.spawn(loopback.follow());
     }

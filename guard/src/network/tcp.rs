@@ -24,6 +24,7 @@ use super::ports::{HostPort, transparent};
 use super::server::{Network, RETRY, choose_source, inside};
 use super::session::Peer;
 
+mod listening;
 mod liveness;
 mod loopback;
 mod outwards;

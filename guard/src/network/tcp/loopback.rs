@@ -3,9 +3,8 @@
 //! A port on which only one side listens gets a listener on the other side's 127.0.0.1, which relays to it. The kernel
 //! does not announce new listeners, so its tables are polled.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::collections::BTreeMap;
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +13,9 @@ use model::Protocol;
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use super::listening::ListeningPorts;
 use super::{Direction, Owner, accept, connect, listener, relay, reset_on_close};
 use crate::network::ports::{bound, new_socket};
 use crate::network::server::{Network, inside};
@@ -23,35 +23,41 @@ use crate::network::session::Peer;
 use crate::network::{HostPort, JoinRequest};
 
 const POLL: Duration = Duration::from_millis(250);
-/// The state of a listening socket in the kernel's tables.
-const LISTEN: &str = "0A";
+/// A program that depends on a new container may connect as soon as that is ready.
+const POLL_AT_START: Duration = Duration::from_millis(25);
+const START: Duration = Duration::from_secs(30);
 
 /// The relayed ports of one container. Dropping it closes them.
 pub(crate) struct SharedLoopback {
     network: Arc<Network>,
     peer: Arc<Peer>,
-    /// The container's guard, which is in its namespace.
-    pid: u32,
+    of_host: ListeningPorts,
+    of_container: ListeningPorts,
     published: Vec<HostPort>,
     relayed: BTreeMap<u16, (Direction, AbortHandle)>,
     listeners: JoinSet<()>,
 }
 
 impl SharedLoopback {
-    pub(in crate::network) fn new(
+    pub(in crate::network) async fn new(
         network: Arc<Network>,
         peer: Arc<Peer>,
         request: &JoinRequest,
     ) -> Self {
+        let of_host = ListeningPorts::new(std::process::id(), ListeningPorts::socket().ok());
+        let socket = inside(&peer.namespace, ListeningPorts::socket).await;
+        let of_container = ListeningPorts::new(request.pid, socket.ok());
         let published = request.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
         let published = published.copied().collect();
         let (relayed, listeners) = (BTreeMap::new(), JoinSet::new());
-        Self { network, peer, pid: request.pid, published, relayed, listeners }
+        Self { network, peer, of_host, of_container, published, relayed, listeners }
     }
 
     pub(in crate::network) async fn follow(mut self) {
+        let began_at = Instant::now();
         loop {
-            sleep(POLL).await;
+            let is_early = began_at.elapsed() < START && self.of_host.is_cheap();
+            sleep(if is_early { POLL_AT_START } else { POLL }).await;
             while self.listeners.try_join_next().is_some() {}
             self.update().await;
         }
@@ -59,13 +65,19 @@ impl SharedLoopback {
 
     /// Closes the ports whose servers have gone. Returns those that lack a relay.
     fn compare(&mut self) -> Vec<(u16, Direction)> {
-        let (of_host, of_container) = (listening(std::process::id()), listening(self.pid));
+        let (of_host, of_container) = (self.of_host.read(), self.of_container.read());
         // The container must stay free to listen on the ports that it publishes.
-        let is_published =
-            |number| self.published.iter().any(|port| [port.number, port.target].contains(&number));
+        let is_published = |number: u16| {
+            self.published.iter().any(|port| [port.number, port.target].contains(&number))
+        };
         let outward = of_host.difference(&of_container).filter(|number| !is_published(**number));
         let outward = outward.map(|number| (*number, Direction::Outward));
-        let inward = of_container.difference(&of_host).map(|number| (*number, Direction::Inward));
+        // With `8080:80`, port 80 of the host belongs to another program, which may not have started yet.
+        let is_renumbered = |number: u16| {
+            self.published.iter().any(|port| port.target == number && port.number != number)
+        };
+        let inward = of_container.difference(&of_host).filter(|number| !is_renumbered(**number));
+        let inward = inward.map(|number| (*number, Direction::Inward));
         // The tables also show the listeners of this relay, which must not be passed back.
         let new: Vec<_> = outward
             .chain(inward)
@@ -145,26 +157,4 @@ pub(super) async fn connect_to(
         Direction::Outward => open()?,
     };
     connect(socket, to).await
-}
-
-/// The TCP ports that 127.0.0.1 has in the network of a process.
-fn listening(pid: u32) -> BTreeSet<u16> {
-    let mut ports = BTreeSet::new();
-    for table in ["tcp", "tcp6"] {
-        // A kernel may lack IPv6.
-        let Ok(file) = File::open(format!("/proc/{pid}/net/{table}")) else { continue };
-        let rows = BufReader::new(file).lines().map_while(Result::ok).skip(1);
-        // Listeners come first, and a busy host has many connections.
-        let rows = rows.take_while(|row| row.split_whitespace().nth(3) == Some(LISTEN));
-        ports.extend(rows.filter_map(|row| loopback_port(&row)));
-    }
-    ports
-}
-
-/// The port in a row of the table, if its address is 127.0.0.1 or the wildcard.
-fn loopback_port(row: &str) -> Option<u16> {
-    let (address, port) = row.split_whitespace().nth(1)?.split_once(':')?;
-    let loopback = format!("{:08X}", u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets()));
-    let is_reached = address.ends_with(&loopback) || address.bytes().all(|digit| digit == b'0');
-    u16::from_str_radix(port, 16).ok().filter(|_| is_reached)
 }
