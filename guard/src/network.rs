@@ -66,7 +66,7 @@ const USE_HOST: &str = "to run the container in the host's network, deploy it wi
 const NETWORKS: &str = "networks";
 /// The file with the [`OrderedMembers`], in the agent's folder.
 const MEMBERS: &str = "network-members.json";
-/// The file with a JSON list of the addresses of the cluster's hosts, in the agent's folder.
+/// The file with a JSON list of the IP and MAC addresses of the cluster's hosts, in the agent's folder.
 pub const CLUSTER_ADDRESSES: &str = "cluster-addresses.json";
 /// The address at which containers find their name server, as under Docker.
 pub(crate) const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);

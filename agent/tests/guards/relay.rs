@@ -120,8 +120,15 @@ pub(crate) async fn unpublished_port_accepts_only_the_hosts_of_the_cluster() {
     up(&fixture, "cache", spec).await;
     let ask = || crate::network_jobs::outcome("tcp 198.51.100.1:8080");
     assert_eq!((ask().as_str(), site.run(ask).as_str()), ("cache", "ConnectionReset"));
-    fs::write(fixture.path(guard::network::CLUSTER_ADDRESSES), r#"["198.51.100.2"]"#).unwrap();
-    assert_eq!(site.run(ask), "cache");
+    for (listed, expected) in [
+        (json!(["198.51.100.2"]), "cache"),
+        // The host has got another address from DHCP since.
+        (json!(["198.51.100.9", "02:00:00:00:00:02"]), "cache"),
+        (json!(["198.51.100.9", "02:00:00:00:00:09"]), "ConnectionReset"),
+    ] {
+        fs::write(fixture.path(guard::network::CLUSTER_ADDRESSES), listed.to_string()).unwrap();
+        assert_eq!(site.run(ask), expected, "{listed}");
+    }
 }
 
 pub(crate) async fn earlier_network_guard_is_replaced_for_an_unpublished_port() {
@@ -162,6 +169,8 @@ pub(crate) async fn shared_loopback_joins_containers_and_host_but_not_the_site()
     let cache = sidecar.listen("0.0.0.0:6379");
     wait("the sidecar's port", || lead.connect("127.0.0.1:6379").is_ok()).await;
     assert!(cache.accept().unwrap().1.ip().is_loopback());
+    TcpListener::bind("0.0.0.0:80")
+        .expect("a port with another number on the host leaves its own free");
     let refused = site.connect("198.51.100.1:6379").unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
     drop(cache);

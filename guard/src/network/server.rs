@@ -187,11 +187,13 @@ impl Network {
         book
     }
 
-    /// Whether the agent has listed an address as that of a host of its cluster.
+    /// Whether a client is a host of the cluster. The list of IP addresses goes stale without the uplink, so the MAC
+    /// address of a neighbour counts too. The kernel has just used it for the handshake.
     pub(super) fn is_of_cluster(&self, ip: IpAddr) -> bool {
         let text = fs::read(self.members.0.with_file_name(CLUSTER_ADDRESSES)).unwrap_or_default();
         let all: Vec<String> = serde_json::from_slice(&text).unwrap_or_default();
         all.iter().any(|address| address.parse::<IpAddr>() == Ok(ip))
+            || mac_address(ip).is_some_and(|mac| all.contains(&mac))
     }
 
     /// Whether a job or a program of this host needs a port, though it may not run at the moment.
@@ -265,6 +267,16 @@ impl Network {
             raw.report(packet, error, router.filter(|router| self.is_outside(*router)));
         }
     }
+}
+
+/// The MAC address of an IPv4 neighbour of the host. A client behind a router has none.
+fn mac_address(ip: IpAddr) -> Option<String> {
+    let table = fs::read_to_string("/proc/self/net/arp").ok()?;
+    table.lines().find_map(|row| {
+        let mut columns = row.split_whitespace();
+        let (address, flags, mac) = (columns.next()?, columns.nth(1)?, columns.next()?);
+        (address.parse::<IpAddr>() == Ok(ip) && flags != "0x0").then(|| mac.to_owned())
+    })
 }
 
 /// The addresses at which a container reaches the host's programs, but not those that listen on loopback only.

@@ -5,6 +5,14 @@ use crate::{Component, Host, HostState, Name, Revision, State};
 impl Component {
     /// Kind of the port on which an agent listens for its peers. The name is its number.
     pub const PEER_PORT: &str = "peer-port";
+
+    /// The MAC address of a network card. The links of containers come and go, and the site does not see them.
+    fn mac_address(&self) -> Option<&str> {
+        let is_card = self.kind == "nic" && !self.name.starts_with("veth");
+        let address = self.detail.split(' ').next()?;
+        let is_set = address.split(':').count() == 6 && address != "00:00:00:00:00:00";
+        (is_card && is_set).then_some(address)
+    }
 }
 
 impl Host {
@@ -22,9 +30,13 @@ impl Host {
     }
 
     /// The addresses from which its cluster accepts its jobs. They run on while a deletion of the host moves their data.
-    pub fn accepted_addresses(&self) -> &[String] {
-        let is_trusted = self.state == HostState::Onboarded && self.replaced.is_none();
-        if is_trusted { &self.agent.addresses } else { &[] }
+    /// Its MAC addresses are among them, because DHCP may give it another IP address while the uplink is down.
+    pub fn accepted_addresses(&self) -> Vec<&str> {
+        if self.state != HostState::Onboarded || self.replaced.is_some() {
+            return Vec::new();
+        }
+        let macs = self.facts.components.iter().filter_map(Component::mac_address);
+        self.agent.addresses.iter().map(String::as_str).chain(macs).collect()
     }
 }
 
@@ -72,6 +84,29 @@ impl State {
         let cluster = self.cluster_of(tenant, host).and_then(|name| self.cluster(tenant, name));
         let members = cluster.into_iter().flat_map(|cluster| &cluster.spec.members);
         let rows = members.filter_map(|member| self.host(tenant, member));
-        rows.flat_map(Host::accepted_addresses).cloned().collect()
+        rows.flat_map(Host::accepted_addresses).map(str::to_owned).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_network_cards_have_a_mac_address() {
+        for (kind, name, detail, expected) in [
+            ("nic", "eth0", "02:00:00:00:00:02 up", Some("02:00:00:00:00:02")),
+            ("nic", "veth1", "02:00:00:00:00:03 up", None),
+            ("nic", "gretap0", "00:00:00:00:00:00 down", None),
+            ("nic", "wg0", " down", None),
+            ("usb", "1:2", "02:00:00:00:00:04", None),
+        ] {
+            let component = Component {
+                kind: kind.to_owned(),
+                name: name.to_owned(),
+                detail: detail.to_owned(),
+            };
+            assert_eq!(component.mac_address(), expected, "{name}");
+        }
     }
 }

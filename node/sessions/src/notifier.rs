@@ -337,8 +337,8 @@ fn data_report(row: &Option<Row>) -> (model::Revision, &[model::NewerJob], bool)
 }
 
 /// The addresses from which the other hosts of its cluster accept a host.
-fn listed_addresses(row: &Option<Row>) -> &[String] {
-    let Some(Row::Host(host)) = row else { return &[] };
+fn listed_addresses(row: &Option<Row>) -> Vec<&str> {
+    let Some(Row::Host(host)) = row else { return Vec::new() };
     host.accepted_addresses()
 }
 
