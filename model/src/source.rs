@@ -21,6 +21,8 @@ use std::{collections::BTreeMap, fmt};
 
 /// The annotation of the deployments, packages and secrets that come from a Compose file.
 pub const COMPOSE_ANNOTATION: &str = "muster/compose";
+/// The annotation of a Compose project's package whose networks were left joined for a machine of an earlier release.
+pub const JOINED_NETWORKS_ANNOTATION: &str = "muster/joined-networks";
 
 /// A resource that a source can manage, within the source's tenant. Variants are appended only.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -24,7 +24,7 @@ use api::{
     json::Schema,
     v1::{self, document::Draft},
 };
-use model::{Name, Package, Rejection, State, rejection::Code};
+use model::{JOINED_NETWORKS_ANNOTATION, Name, Package, Rejection, State, rejection::Code};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -303,6 +303,7 @@ pub fn package(
     let current = state.deployment(tenant, name).map(|row| row.spec.version.clone());
     let deployed = current.as_ref().and_then(|own| stored(state, tenant, name.as_str(), own));
     let mut warnings = deferred::defer(&mut draft, deployed.as_ref());
+    let is_joined = joined.is_some();
     warnings.extend(joined);
     // Fields that a later release adds are left out of these bytes while they are unset, so the version stays.
     let mut content: Vec<u8> = draft.applications.iter().flat_map(encoded).collect();
@@ -318,9 +319,10 @@ pub fn package(
         }
     };
     let resource = |version: &str| format!("tenants/{tenant}/packages/{name}/versions/{version}");
-    let meta = known.and_then(|package| package.meta).unwrap_or_default();
+    let mut meta = known.and_then(|package| package.meta).unwrap_or_default();
+    let was_joined = meta.annotations.remove(JOINED_NETWORKS_ANNOTATION).is_some();
     let has_new_inputs = losses::has_new_inputs(&draft.annotations, &meta.annotations);
-    if current.as_ref() == Some(&version) && !has_new_inputs {
+    if current.as_ref() == Some(&version) && !has_new_inputs && was_joined == is_joined {
         return Ok((version, None, warnings));
     }
     (draft.resource, draft.if_revision) = (resource(&version), Some(meta.revision));
@@ -328,6 +330,9 @@ pub fn package(
     draft.annotations = meta.annotations.into_iter().chain(draft.annotations).collect();
     draft.annotations.insert(ANNOTATION.to_owned(), choices.text());
     draft.annotations.insert(IMAGES_ANNOTATION.to_owned(), names);
+    if is_joined {
+        draft.annotations.insert(JOINED_NETWORKS_ANNOTATION.to_owned(), "true".to_owned());
+    }
     let before = current.and_then(|version| {
         Present::read(schema, state, &Target { kind: Kind::Package, resource: resource(&version) })
     });

@@ -84,7 +84,7 @@ fn judge_data(section: &mut Section, review: &v1::DataReview) {
             &found.remedy,
         );
     }
-    let networks = review.host_network.iter().map(|found| ("networks", found));
+    let networks = review.networks.iter().map(|found| ("networks", found));
     for (check, found) in networks.chain(review.root.iter().map(|found| ("root", found))) {
         section.warning(check, &found.text, &found.remedy);
     }

@@ -2,7 +2,10 @@
 
 use crate::FleetView;
 use api::v1::data_review::Finding;
-use model::{Application, COMPOSE_ANNOTATION, Deployment, DriverKind, Host, Package};
+use model::{
+    Application, COMPOSE_ANNOTATION, Deployment, DriverKind, Host, JOINED_NETWORKS_ANNOTATION,
+    Package,
+};
 
 /// Most names in a finding.
 const NAMES_MAX: usize = 10;
@@ -57,6 +60,22 @@ impl FleetView<'_> {
             &names,
             remedy,
         ))
+    }
+
+    /// The Compose projects whose networks were left joined for a machine of an earlier release.
+    pub fn joined_networks_finding(self) -> Option<Finding> {
+        let is_joined = |row: &&Deployment| {
+            let package = self.state.package_of(self.tenant, &row.spec);
+            package.is_some_and(|package| {
+                package.meta.annotations.contains_key(JOINED_NETWORKS_ANNOTATION)
+            })
+        };
+        let rows = self.state.deployments_of(self.tenant).filter(is_joined);
+        let names = Vec::from_iter(rows.map(|row| row.meta.name.to_string()));
+        let subject = "all services of these Compose projects reach each other, whatever their `networks` say";
+        let remedy = "upgrade the control nodes and the projects' hosts to 0.18, and deploy each project again; \
+            in Git, commit a change to its file";
+        (!names.is_empty()).then(|| finding(subject, &names, remedy.to_owned()))
     }
 
     /// The executables and the hosts that have root from before level 18.

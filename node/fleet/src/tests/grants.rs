@@ -70,6 +70,27 @@ fn container_in_the_network_of_the_host_is_named_with_a_command() {
 }
 
 #[test]
+fn project_with_joined_networks_is_named() {
+    let (mut fleet, tenant) = (needing(&[]), name("acme"));
+    let finding = |fleet: &Fleet| {
+        crate::FleetView::new(&fleet.state, &tenant, fleet.now).joined_networks_finding()
+    };
+    let mut marked = draft("shop");
+    marked.annotations.insert(model::JOINED_NETWORKS_ANNOTATION.to_owned(), "true".to_owned());
+    fleet.user(Command::ApplyPackage {
+        catalog: Default::default(),
+        tenant: name("acme"),
+        draft: marked,
+        version: "1".to_owned(),
+        applications: vec![Application { driver: DriverKind::Container, ..application(digest(2)) }],
+    });
+    fleet.user(deployment("acme", "cam", spec("cam", "c01")));
+    assert_eq!(finding(&fleet), None);
+    fleet.user(deployment("acme", "shop", spec("shop", "c01")));
+    assert!(finding(&fleet).unwrap().text.ends_with(": shop"));
+}
+
+#[test]
 fn hosts_are_told_exactly_what_they_lack() {
     let mut fleet = needing(&["/srv/it's", "/srv/it's/inner", "/dev/dri"]);
     allow(&mut fleet, 1, &["/srv", "/dev"]);

@@ -113,10 +113,12 @@ impl Volumes {
         let owner = QuotaOwner::Tenant(tenant.clone());
         let (turn, name) =
             (context.turns.views.wait(&owner, 1, call.deadline).await?, tenant.clone());
-        let ((without_backup, (mut unused, mut rows)), host_network, root) = aside(move || {
+        let ((without_backup, (mut unused, mut rows)), networks, root) = aside(move || {
             let _turn = turn;
             let view = FleetView::new(&state, &name, state.globals.time);
-            (review(&state, &name), view.host_network_finding(), view.root_findings())
+            let networks =
+                view.host_network_finding().into_iter().chain(view.joined_networks_finding());
+            (review(&state, &name), Vec::from_iter(networks), view.root_findings())
         })
         .await?;
         rows.truncate(FINDINGS_MAX);
@@ -128,7 +130,7 @@ impl Volumes {
         Ok(v1::DataReview {
             without_backup: limited(without_backup, &list),
             unused: limited(unused, &list),
-            host_network,
+            networks,
             root,
         })
     }
