@@ -74,7 +74,7 @@ pub use host_user::{HostUser, is_confined_root};
 pub use init_process::{InitProcess, process_stat};
 pub use job_sockets::{socket_in_job, sockets_of_job};
 pub use join::JOIN;
-pub use secrets::replace_secrets;
+pub use secrets::{filled_file, replace_secrets};
 
 use crate::cgroup::Cgroups;
 use crate::fs_sandbox::FsAccess;

@@ -65,16 +65,20 @@ pub fn replace_secrets(guard: u32, secrets: &[SecretVariable]) -> io::Result<()>
     })
 }
 
+/// The text of a file with its lines that have passwords.
+pub fn filled_file(text: &str, secrets: &[SecretVariable]) -> String {
+    model::interpolate(text, |name| {
+        let wanted = name.strip_prefix("env.")?;
+        let secret = secrets.iter().find(|secret| secret.name == wanted)?;
+        str::from_utf8(&secret.value).ok().filter(|_| wanted.starts_with(FILE_PASSWORD_VARIABLE))
+    })
+}
+
 impl JobSpec {
     /// Puts the lines with passwords back into the job's files.
     pub fn fill_files(&mut self, secrets: &[SecretVariable]) {
-        let lines = Vec::from_iter(
-            secrets.iter().filter(|secret| secret.name.starts_with(FILE_PASSWORD_VARIABLE)).map(
-                |secret| (secret.name.clone(), String::from_utf8_lossy(&secret.value).into_owned()),
-            ),
-        );
         for text in self.process.files.values_mut() {
-            *text = interpolate_env(text, &lines);
+            *text = filled_file(text, secrets);
         }
     }
 

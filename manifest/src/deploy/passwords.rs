@@ -88,7 +88,13 @@ pub fn parameters(
         }
     };
     let profiles = package.into_iter().flat_map(|package| &package.catalog.profiles);
-    profiles.flat_map(|profile| profile.parameters.clone()).collect()
+    let all = Vec::from_iter(profiles.flat_map(|profile| &profile.parameters));
+    // Older rules reject a secret for a parameter with a validator.
+    let is_matched = |name: &str| {
+        all.iter().any(|parameter| parameter.name == name && !parameter.validator.is_empty())
+    };
+    let may_hide = |parameter: &&Parameter| !state.is_before(18) || !is_matched(&parameter.name);
+    all.iter().copied().filter(may_hide).cloned().collect()
 }
 
 /// The first variable or argument of a task that has a password, in words. A task has no secret of its own.
@@ -321,19 +327,18 @@ impl Hider<'_> {
         }
     }
 
-    /// Only a text without a validator can come from a secret. The rules reject a text for a parameter that is declared secret.
+    /// Only a text can come from a secret. An invalid one stays for the rules to reject, as does one for a secret parameter.
     fn parameters(&mut self, values: &mut BTreeMap<String, v1::Value>, declared: &[Parameter]) {
         for (key, value) in values {
             let name = key.rsplit(':').next().unwrap_or_default();
             let own = Vec::from_iter(declared.iter().filter(|own| own.name == name));
-            let is_free = |own: &&Parameter| {
-                !own.secret && own.kind == ParameterType::String && own.validator.is_empty()
-            };
+            let is_text = |parameter: &&Parameter| parameter.kind == ParameterType::String;
             if let Some(Value::Literal(text)) = &value.value
                 && !own.is_empty()
-                && own.iter().all(is_free)
+                && own.iter().all(is_text)
                 && is_value(name, text)
                 && !text.contains("${")
+                && own.iter().all(|parameter| parameter.objection(text).is_none())
             {
                 let secret = self.keep(key, 0, text);
                 value.value = Some(Value::SecretRef(secret));

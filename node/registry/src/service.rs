@@ -44,6 +44,16 @@ fn check_id(id: &str, asked: &str) -> Result<(), Status> {
     }
 }
 
+/// Whether a digest names shipped files.
+fn is_shipped(state: &model::State, tenant: &Name, digest: Digest) -> bool {
+    let digest = model::Digest(*digest.as_bytes());
+    state.images.iter().any(|((owner, _), image)| {
+        owner == tenant
+            && image.application.name.as_str() == artifact::content::REPOSITORY
+            && image.parts.blobs.iter().any(|blob| blob.digest == digest)
+    })
+}
+
 impl Artifacts {
     /// The item of a download, and the part of it that is sent in its place.
     async fn find(
@@ -178,6 +188,14 @@ impl Service for Artifacts {
         let slot = if is_agent { None } else { Some(self.0.download_slot(&tenant)?) };
         let whole = v1::DownloadRequest { selection: None, ..call.request.clone() };
         let (item, _) = self.find((&tenant, digest), &whole, call.deadline).await?;
+        let context = self.0.context();
+        // Shipped files may have passwords, so they need the same role as in the registry.
+        if !is_agent && context.ledger.read(|state| is_shipped(state, &tenant, digest)) {
+            let rule = api::access::requirement("/muster.v1.Artifacts/WriteChunk")
+                .ok_or_else(api::status::fault)?;
+            let target = format!("tenants/{tenant}/images/{digest}");
+            Box::pin(call.require_on(context, (rule, Some(&tenant)), &target)).await?;
+        }
         let size_bytes = item.size_bytes;
         let wrap = move |offset, data| v1::DownloadChunk {
             offset,

@@ -12,7 +12,7 @@ use super::crashes::Crashes;
 use super::expected::{ExpectedWorkload, WORKLOAD_KINDS};
 use super::release::{self, HelmRelease, HelmRevision};
 use super::typed_secret::check_printed;
-use super::values::{read_values, values_of};
+use super::values::{fill_files, read_values, values_of};
 use super::workloads::{identity, text};
 use super::{
     HelmDriver, Notes, RESTART, REVISION, VALUES, additions, claims, conditions, crds, disk, hooks,
@@ -40,6 +40,8 @@ pub(super) struct Installation<'a> {
     pub(super) chart: &'a Path,
     /// The paths of its values files.
     pub(super) files: Vec<String>,
+    /// Keeps those among them that are only in memory.
+    _filled: Vec<fs::File>,
     /// Its other values, with the secrets. Helm reads them from its input.
     pub(super) values: Value,
     integers: Vec<String>,
@@ -77,7 +79,8 @@ impl HelmDriver {
             .ok_or_else(|| DriverError::permanent(Cause::Spec, format!("{job} has no chart")))?;
         secrets.iter().for_each(|secret| self.kubernetes.hidden.add(&secret.value));
         let unreadable = || disk("read the chart's values");
-        let (files, typed) = read_values(&folder.join(VALUES)).map_err(unreadable())?;
+        let (mut files, typed) = read_values(&folder.join(VALUES)).map_err(unreadable())?;
+        let filled = fill_files(&mut files, secrets).map_err(unreadable())?;
         let (values, integers) = values_of(&typed, &module.env, secrets)?;
         let texts: Result<Vec<_>, _> = files.iter().map(fs::read_to_string).collect();
         // It is stored beside the values themselves, so it tells nobody more about a secret.
@@ -100,6 +103,7 @@ impl HelmDriver {
             release,
             chart,
             files,
+            _filled: filled,
             values,
             integers,
             restart,

@@ -1,11 +1,16 @@
 //! The values of a chart, as Helm gets them.
 
-use std::fs;
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use guard::files::{read_json, removed, write_json};
-use model::{CHART_SECRET, PathStep, merge_values, stand_ins, stands_for_number, value_path};
+use model::{
+    CHART_SECRET, FILE_PASSWORD_VARIABLE, PathStep, merge_values, stand_ins, stands_for_number,
+    value_path,
+};
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -49,6 +54,27 @@ pub(super) fn read_values(folder: &Path) -> io::Result<(Vec<String>, TypedValues
     Ok((files.map(|path| path.display().to_string()).collect(), read_json(&folder.join(TYPED))?))
 }
 
+/// Replaces the paths of values files with passwords by those of filled copies in memory, which last as long as the result.
+pub(super) fn fill_files(
+    paths: &mut [String],
+    secrets: &[SecretVariable],
+) -> io::Result<Vec<File>> {
+    let mut copies = Vec::new();
+    for path in paths {
+        let text = fs::read_to_string(&*path)?;
+        let filled = guard::filled_file(&text, secrets);
+        if filled != text {
+            // Helm opens it through this process, so that no job inherits it.
+            let mut copy = File::from(memfd_create("values", MFdFlags::MFD_CLOEXEC)?);
+            copy.write_all(filled.as_bytes())?;
+            *path =
+                format!("/proc/{}/fd/{}", fs::read_link("/proc/self")?.display(), copy.as_raw_fd());
+            copies.push(copy);
+        }
+    }
+    Ok(copies)
+}
+
 /// All values as one object, and arguments for `--set`: only that gives templates an integer instead of a float.
 /// In the name of a variable `__` separates the parts of a path.
 pub(super) fn values_of(
@@ -90,6 +116,9 @@ pub(super) fn values_of(
     }
     // After the integers, so that no secret becomes an argument.
     for SecretVariable { name, value, .. } in secrets {
+        if name.starts_with(FILE_PASSWORD_VARIABLE) {
+            continue;
+        }
         let path = path_of(name);
         let text = str::from_utf8(value)
             .map_err(|_| invalid(format!("the secret for {path} is not valid UTF-8")))?;
@@ -165,6 +194,20 @@ mod tests {
         let typed = TypedValues { values, ..TypedValues::default() };
         let (all, _) = values_of(&typed, &[], &secrets).unwrap();
         assert_eq!(all, json!({"text": "123", "number": 123, "gone": ""}));
+    }
+
+    #[test]
+    fn password_of_a_values_file_reaches_neither_the_disk_nor_other_values() {
+        let (folder, name) = (tempfile::tempdir().unwrap(), format!("{FILE_PASSWORD_VARIABLE}A_1"));
+        let (path, text) = (folder.path().join("0.yaml"), format!("a: 1\n${{env.{name}}}\n"));
+        fs::write(&path, &text).unwrap();
+        let value = b"password: b".to_vec();
+        let secrets = [SecretVariable { name, value, file: false, path: String::new() }];
+        let mut paths = [path.display().to_string()];
+        let _copies = fill_files(&mut paths, &secrets).unwrap();
+        assert_eq!(fs::read_to_string(&paths[0]).unwrap(), "a: 1\npassword: b\n");
+        assert_eq!(fs::read_to_string(&path).unwrap(), text);
+        assert_eq!(values_of(&TypedValues::default(), &[], &secrets).unwrap().0, json!({}));
     }
 
     #[test]

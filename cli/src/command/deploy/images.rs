@@ -17,7 +17,7 @@ use artifact::{
     chart::pods::{images_of, pod_specs},
     container::OciDocument,
 };
-use model::without_tag;
+use model::{FILE_PASSWORD_VARIABLE, without_tag};
 use serde_json::Value;
 use std::{collections::BTreeSet, fs, io, path::Path, process::Command};
 
@@ -151,6 +151,9 @@ fn rendered(archive: &[u8], application: &v1::Application) -> Result<String, Fai
         (!process.namespace.is_empty()).then(|| format!("--namespace={}", process.namespace)),
     );
     for (at, text) in process.files.values().chain(&chart.values).enumerate() {
+        // Only a host has the lines with passwords.
+        let lines = text.split_inclusive('\n');
+        let text: String = lines.filter(|line| !line.contains(FILE_PASSWORD_VARIABLE)).collect();
         helm.arg("--values").arg(write(format!("{at}.yaml"), text.as_bytes())?);
     }
     let variables = application.env.iter().map(|(name, variable)| {

@@ -1,7 +1,7 @@
 //! Takes the lines with passwords out of the `files` of an application, an override or a task.
 
 use super::{Hider, OF_SITES, split};
-use crate::import::compose::passwords;
+use crate::import::compose::{Secret, passwords};
 use api::v1::{self, value::Value};
 use model::FILE_PASSWORD_VARIABLE;
 use sha2::{Digest, Sha256};
@@ -25,21 +25,37 @@ fn lines(text: &str) -> Vec<String> {
     all
 }
 
+/// The lines of the passwords in a YAML or JSON text. Their names may be on other lines, as in a list of variables.
+fn of_values(text: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut store = |secret: Secret| {
+        let value = String::from_utf8_lossy(&secret.value);
+        let lines = value.lines().map(str::trim);
+        let lines = lines.filter(|line| !line.is_empty() && !line.starts_with("${"));
+        found.extend(lines.map(str::to_owned));
+        (String::new(), String::new())
+    };
+    let mut documents = crate::chart::values(text).unwrap_or_default();
+    Hider { application: String::new(), store: &mut store }
+        .values(&mut documents, &mut BTreeMap::new());
+    found
+}
+
 impl Hider<'_> {
-    /// Hides the passwords in the files whose paths `is_filled` accepts, and drops the variables that no file names any more.
+    /// Hides the passwords in files, and drops the variables that no file names any more.
     pub(super) fn inline_files(
         &mut self,
         files: &mut BTreeMap<String, String>,
         env: &mut BTreeMap<String, v1::Value>,
-        is_filled: impl Fn(&str) -> bool,
     ) {
         env.retain(|name, _| {
             !name.starts_with(FILE_PASSWORD_VARIABLE)
                 || files.values().any(|text| text.contains(name.as_str()))
         });
         for (path, text) in files {
-            if is_filled(path) && passwords::in_file(path, text.as_bytes(), &[]) {
-                *text = self.inline_file(path, text, env);
+            let known = of_values(text);
+            if passwords::in_file(path, text.as_bytes(), &known) {
+                *text = self.inline_file(path, text, &known, env);
             }
         }
     }
@@ -48,9 +64,10 @@ impl Hider<'_> {
         &mut self,
         path: &str,
         text: &str,
+        known: &[String],
         env: &mut BTreeMap<String, v1::Value>,
     ) -> String {
-        let has_password = |line: &str| passwords::in_file(path, line.as_bytes(), &[]);
+        let has_password = |line: &str| passwords::in_file(path, line.as_bytes(), known);
         let mut all = lines(text);
         if !(1..=LINES_MAX).contains(&all.iter().filter(|line| has_password(line)).count()) {
             all = vec![text.to_owned()];
@@ -87,7 +104,6 @@ impl Hider<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::import::compose::Secret;
 
     #[test]
     fn only_lines_with_passwords_are_hidden_and_a_host_gets_the_same_file() {
@@ -105,16 +121,27 @@ mod tests {
         let mut hider = Hider { application: String::new(), store: &mut store };
         let mut files = BTreeMap::from([("/app.conf".to_owned(), written.clone())]);
         let mut env = BTreeMap::new();
-        hider.inline_files(&mut files, &mut env, |_| true);
+        hider.inline_files(&mut files, &mut env);
         let first = (files.clone(), env.clone());
-        hider.inline_files(&mut files, &mut env, |_| true);
+        hider.inline_files(&mut files, &mut env);
         assert_eq!((&files, &env), (&first.0, &first.1));
-        hider.inline_files(&mut BTreeMap::new(), &mut env, |_| true);
+        hider.inline_files(&mut BTreeMap::new(), &mut env);
         assert!(env.is_empty());
 
         let text = &files["/app.conf"];
         assert!(text.starts_with("port=1\n") && text.contains("${cluster.name}"), "{text}");
         assert!(!text.contains("mx"), "{text}");
         assert_eq!(model::interpolate(text, |name| values.get(name).map(String::as_str)), written);
+    }
+
+    #[test]
+    fn password_in_a_list_of_variables_is_hidden() {
+        let written = "env:\n- name: DB_PASSWORD\n  value: mxone\nreplicas: 2\n";
+        let mut store = |secret: Secret| ("shop".to_owned(), secret.key);
+        let mut files = BTreeMap::from([("values.yaml".to_owned(), written.to_owned())]);
+        Hider { application: String::new(), store: &mut store }
+            .inline_files(&mut files, &mut BTreeMap::new());
+        let text = &files["values.yaml"];
+        assert!(!text.contains("mxone") && text.ends_with("}\nreplicas: 2\n"), "{text}");
     }
 }

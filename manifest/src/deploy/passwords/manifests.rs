@@ -127,8 +127,7 @@ impl Hider<'_> {
         self.variables(&mut changes.env, true);
         self.words("OVERRIDE", "", &mut changes.args, &mut changes.env);
         self.values(&mut changes.values, &mut changes.set);
-        // Another path may be that of a chart's values, which no host fills.
-        self.inline_files(&mut changes.files, &mut changes.env, |path| path.starts_with('/'));
+        self.inline_files(&mut changes.files, &mut changes.env);
     }
 
     fn application(
@@ -141,11 +140,10 @@ impl Hider<'_> {
         {
             self.values(&mut chart.values, &mut chart.set);
         }
-        let is_chart = application.driver() == v1::DriverKind::Helm;
         let v1::Application { env, artifacts, process, .. } = application;
         self.variables(env, true);
         if let Some(v1::Process { command, args, migrations, files, .. }) = process {
-            self.inline_files(files, env, |_| !is_chart);
+            self.inline_files(files, env);
             let rest = take_rest(command, at)?;
             let program = command.join(" ");
             *args = [rest.clone(), std::mem::take(args)].concat();
@@ -184,7 +182,7 @@ impl Hider<'_> {
         });
         self.variables(&mut task.env, false);
         if let Some(own) = &mut task.process {
-            self.inline_files(&mut own.files, &mut task.env, |_| true);
+            self.inline_files(&mut own.files, &mut task.env);
             self.words("COMMAND", &process.command.join(" "), &mut own.args, &mut task.env);
         }
         Ok(())

@@ -188,15 +188,17 @@ fn objection(
     work: &mut CheckBudget,
 ) -> Result<Option<String>, Rejection> {
     let variable = [("A".to_owned(), value.clone())].into();
+    // A node matches a password with the validator before it stores it under such a key.
+    let is_matched = work.level >= 18
+        && matches!(value, Value::SecretRef { key, .. } if key.starts_with(crate::FLAG_KEY));
+    let needs_match = !parameter.validator.is_empty() && !is_matched;
     let rule = match value {
         Value::Literal(text) => return work.objection(parameter, text, FIELD),
         Value::DatabaseRef { .. } => "cannot refer to a database: set a variable in `overrides`",
         Value::Joined(_) => {
             "cannot be joined, or name a secret with placeholders: set a variable in `overrides`"
         }
-        _ if !parameter.secret
-            && (parameter.kind != ParameterType::String || !parameter.validator.is_empty()) =>
-        {
+        _ if !parameter.secret && (parameter.kind != ParameterType::String || needs_match) => {
             "has a type or a validator, so it cannot come from a secret"
         }
         Value::SecretRef { file, .. } if **file && is_chart => {

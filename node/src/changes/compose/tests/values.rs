@@ -71,14 +71,15 @@ async fn password_of_a_values_file_stays_for_a_rollback() {
 async fn values_of_packages_profiles_and_clusters_are_secrets() {
     let node = start_with_chart().await;
     let package = "kind: Package, metadata: {name: shop}, spec: {version: '1',
-  applications: [{name: db, version: '1', driver: helm, image: CHART, values: {password: a-Pw}}],
+  applications: [{name: db, version: '1', driver: helm, image: CHART, values: {password: a-Pw},
+    files: {first.yaml: 'token: f-Pw'}}],
   profiles: [{name: small, overrides: {db: {values: {token: b-Pw}}},
-    parameters: [{name: auth.password, default: c-Pw}]}]}";
+    parameters: [{name: auth.password, default: c-Pw, validator: '.-P.'}]}]}";
     let deployment = "kind: Deployment, metadata: {name: shop}, spec: {package: shop, version: '1',
   targets: {clusters: [north]}, parameters: {auth.password: d-Pw},
   onClusters: [{targets: {clusters: [north]}, overrides: {db: {values: {password: e-Pw}}}}]}";
     apply(&node, &[package, deployment]).await;
-    assert_eq!(stored(&node, "acme"), ["a-Pw", "b-Pw", "c-Pw", "d-Pw", "e-Pw"]);
+    assert_eq!(stored(&node, "acme"), ["a-Pw", "b-Pw", "c-Pw", "d-Pw", "e-Pw", "token: f-Pw"]);
 }
 
 #[tokio::test]
