@@ -173,7 +173,7 @@ impl DeploymentSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{PathStep, value_path};
+    use crate::{Digest, DriverKind, OnDisconnect, PathStep, Resources, Revision, value_path};
 
     #[test]
     fn path_of_a_field_is_read_back() {
@@ -191,5 +191,37 @@ mod tests {
             ValuePart::Text("<secret db/key>".to_owned()),
         ];
         assert_eq!(joined(&text), Value::Joined(parts));
+    }
+
+    #[test]
+    fn order_names_only_the_stand_ins_that_nothing_replaces() {
+        let [text, number] = [false, true].map(|kind| stand_in("db", "flag.a", kind));
+        let mut workload = Workload {
+            spec_revision: Revision::default(),
+            version: "1".to_owned(),
+            driver: DriverKind::Helm,
+            num_partitions: 1,
+            image: Digest([0; 32]),
+            limits: Resources { cpu_millis: 0, memory_bytes: 0 },
+            on_disconnect: OnDisconnect::KeepRunning,
+            stop_grace_ms: 0,
+            env: BTreeMap::from([("by__env".to_owned(), Value::Literal("x".to_owned()))]),
+            zones: Vec::new(),
+            serving: crate::Added::default(),
+            process: crate::Added::default(),
+        };
+        let by = serde_json::json!({"env": text, "file": text, "set": [text], "setting": text});
+        let first = serde_json::json!({"by": by, "pins": [number]});
+        workload.process.chart.values.push(first.to_string());
+        workload.process.chart.values.push(r#"{"by":{"file":null}}"#.to_owned());
+        workload.process.chart.set.insert("by.set".to_owned(), "[]".to_owned());
+        let mut expected = workload.env.clone();
+        for path in ["by.setting", "pins[0]"] {
+            expected.insert(format!("{CHART_SECRET}{path}"), joined(&text));
+        }
+        let kind = Value::Literal(NUMBER_OF_VALUES.to_owned());
+        expected.insert(format!("{CHART_SECRET_TYPE}{CHART_SECRET}pins[0]"), kind);
+        workload.name_stand_ins();
+        assert_eq!(workload.env, expected);
     }
 }

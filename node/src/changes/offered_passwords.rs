@@ -3,6 +3,7 @@
 //! The rules copy a package, but only a node can encrypt its passwords for another tenant. Jobs wait for them meanwhile.
 
 use super::{compose::ProjectSecret, secrets::set_value};
+use consensus::Ledger;
 use model::{Caller, Command, Name, Package, ReleaseKey, State};
 use node_core::NodeContext;
 use std::{collections::BTreeSet, time::Duration};
@@ -16,19 +17,30 @@ pub(crate) fn start(context: &NodeContext) {
 }
 
 async fn run(context: NodeContext) {
+    let mut settled = None;
     loop {
-        copy_missing(&context).await;
+        let is_leader = context.ledger.leadership().borrow().is_leader;
+        // Reports of hosts and jobs change none of these, so they cause no search.
+        let inputs = context.ledger.read(|state| {
+            let tables = [state.packages.hash(), state.releases.hash(), state.objects.hash()];
+            Some((tables, state.globals.extension_source.clone(), state.globals.feature_level))
+        });
+        if is_leader && inputs != settled && !copy_missing(&context).await {
+            settled = inputs;
+        }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Copies the passwords that tenants lack. A failure is tried again with the next call.
-pub(super) async fn copy_missing(context: &NodeContext) {
+/// Copies the passwords that tenants lack, and returns whether any did. A failure is tried again with the next call.
+pub(super) async fn copy_missing(context: &NodeContext) -> bool {
     let commands = missing(context, &context.fork().0);
+    let is_missing = !commands.is_empty();
     for command in commands {
-        // Each has a guard, so nodes that copy at the same time do no harm.
+        // Each has a guard, so a former leader does no harm.
         drop(context.propose(Caller::System, None, command, context.longest()).await);
     }
+    is_missing
 }
 
 /// One command for each secret, so that its guard holds.
@@ -44,11 +56,19 @@ fn missing(context: &NodeContext, state: &State) -> Vec<Command> {
         let source = state.globals.extension_source.as_ref().filter(|_| is_extension());
         let owner = release.map(|release| &release.owner).filter(|owner| *owner != tenant);
         let Some(owner) = owner.or(source).filter(|owner| *owner != tenant) else { continue };
-        if !seen.contains(&(tenant, name))
-            && let Ok(Some(command)) = copy(context, state, [owner, tenant], package)
-        {
-            seen.insert((tenant, name));
-            commands.push(command);
+        if seen.contains(&(tenant, name)) {
+            continue;
+        }
+        match copy(context, state, [owner, tenant], package) {
+            Ok(Some(command)) => {
+                seen.insert((tenant, name));
+                commands.push(command);
+            }
+            Ok(None) => {}
+            Err(status) => {
+                let error = status.message();
+                tracing::warn!(%tenant, package = %name, error, "could not copy the passwords of a package");
+            }
         }
     }
     commands
