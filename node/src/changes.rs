@@ -16,6 +16,7 @@ pub(crate) mod consent;
 mod contents;
 pub(crate) mod deleted_releases;
 mod deploy;
+mod drafts;
 pub(crate) mod drift;
 mod dry_run;
 pub(crate) mod folder;
@@ -39,6 +40,7 @@ mod warnings;
 
 pub(crate) use commit::{FetchedCommit, PastCommit, PlanOptions, SyncResult};
 pub(crate) use compose::{compose_files, owner_of_secret};
+pub(crate) use drafts::DraftRequest;
 pub(crate) use version_keys::VersionKeys;
 
 use api::{json::Schema, v1};

@@ -45,7 +45,7 @@ pub(crate) fn client_routes(parts: &NodeParts, images: Option<&Images>) -> Route
         hosts_server::HostsServer(Hosts(resources.clone(), sessions.clone())),
         clusters_server::ClustersServer(Clusters(resources.clone())),
         images_server::ImagesServer(images::Images(resources.clone())),
-        packages_server::PackagesServer(Packages(resources.clone())),
+        packages_server::PackagesServer(Packages(resources.clone(), changes.clone())),
         deployments_server::DeploymentsServer(Deployments(resources.clone(), changes.clone())),
         git_sources_server::GitSourcesServer(GitSources::new(resources.clone(), changes.clone())),
         jobs_server::JobsServer(Jobs(resources.clone())),

@@ -6,7 +6,7 @@ mod files;
 mod manifests;
 pub mod values;
 
-pub use manifests::hide_in_change;
+pub use manifests::{has_passwords, hide_in_change, is_temporary, replacement};
 
 use super::{Source, invalid};
 use crate::{
@@ -97,12 +97,8 @@ pub fn parameters(
     all.iter().copied().filter(may_hide).cloned().collect()
 }
 
-/// The first variable or argument of a task that has a password, in words. A task has no secret of its own.
-pub fn first_in(
-    variables: &[(String, String)],
-    program: &str,
-    arguments: &[String],
-) -> Option<String> {
+/// The first variable or argument of a task that has a password, in words.
+fn first_in(variables: &[(String, String)], program: &str, arguments: &[String]) -> Option<String> {
     let is_hidden =
         |own: &&(String, String)| has_own_text(&own.1) && passwords::is_variable(&own.0, &own.1);
     let variable = variables.iter().find(is_hidden).map(|own| format!("the variable {}", own.0));
@@ -111,7 +107,7 @@ pub fn first_in(
     variable.or(in_program).or(argument.map(|position| format!("argument {}", position + 1)))
 }
 
-/// Rejects a password in a task that `muster run` or the console has made, unless it is taken from a stored task.
+/// Rejects a password that remains in a task of `muster run` or the console, unless it is taken from a stored task.
 ///
 /// # Errors
 /// `INVALID_OPTION`.

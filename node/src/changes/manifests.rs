@@ -218,12 +218,17 @@ impl Manifests {
             _ => entry.document.patch((schema, trial.so_far()), &self.tenant, present.as_ref()),
         };
         let mut change = change.map_err(Failure::Invalid)?;
-        passwords::hide(schema, trial, (target, present.as_ref()), &mut change, self.is_offline)
-            .map_err(|status| {
-                one(rejection_of(status)
-                    .unwrap_or_else(|other| Code::Conflict.reject(other.message())))
-            })?;
-        Ok(change)
+        let kept = passwords::hide(
+            schema,
+            trial,
+            (target, present.as_ref()),
+            &mut change,
+            self.is_offline,
+        )
+        .map_err(|status| {
+            one(rejection_of(status).unwrap_or_else(|other| Code::Conflict.reject(other.message())))
+        })?;
+        kept.map_or(Ok(change), |rejection| Err(one(rejection)))
     }
 
     pub(super) fn add(

@@ -3,7 +3,7 @@
 
 use crate::{
     changes::{
-        ChangeApplier,
+        ChangeApplier, DraftRequest,
         secrets::{generates_passwords, missing_seeds},
     },
     service::{ResourceApi, WriteOptions},
@@ -18,6 +18,10 @@ use tonic::{Request, Response, Status};
 
 /// The service.
 pub(crate) struct Apply(pub(crate) ResourceApi, pub(crate) ChangeApplier);
+
+fn is_package(document: &v1::Document) -> bool {
+    matches!(document.draft, Some(v1::document::Draft::Package(_)))
+}
 
 #[tonic::async_trait]
 impl Service for Apply {
@@ -50,11 +54,9 @@ impl Service for Apply {
         };
         let has_schedule =
             documents.iter_mut().any(|document| DraftSchedule::of(document).is_some());
-        let has_package = documents
-            .iter()
-            .any(|document| matches!(document.draft, Some(v1::document::Draft::Package(_))));
+        let has_package = documents.iter().any(is_package);
         // Malformed or too large requests fail before any role check.
-        let mut command = batch(documents);
+        let mut command = batch(documents.clone());
         if command.is_ok() {
             for document in &call.request.documents {
                 let (requirement, tenant) = api::access::document(document).map_err(rejected)?;
@@ -64,14 +66,26 @@ impl Service for Apply {
         }
         if command.is_ok() && (has_schedule || has_package) {
             self.0.context.linearize(call.deadline).await?;
-            let mut documents = call.request.documents.clone();
             let state = self.0.context.fork().0;
             for document in &mut documents {
                 if let Some(v1::document::Draft::Package(package)) = &mut document.draft {
                     manifest::fill_networks(&state, package);
                 }
             }
-            command = follow_stored(&state, &mut documents).and_then(|()| batch(documents));
+            command = follow_stored(&state, &mut documents).and_then(|()| batch(documents.clone()));
+        }
+        let drafts = DraftRequest {
+            documents: &documents,
+            is_batch: true,
+            validate_only,
+            request_id: &request_id,
+            at_revision,
+            allow_removal: &allow_removal,
+        };
+        if command.is_ok()
+            && let Some(answer) = self.1.apply_with_passwords(&call, drafts).await?
+        {
+            return Ok(Response::new(answer));
         }
         if let Ok(Command::Batch(commands) | Command::BatchSince { commands, .. }) = &mut command
             && commands.iter().any(|command| generates_passwords(command).is_some())

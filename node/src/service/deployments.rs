@@ -1,7 +1,7 @@
 //! Deployments, their status by cluster, and rollback.
 
 use crate::{
-    changes::{ChangeApplier, compose_files, required},
+    changes::{ChangeApplier, DraftRequest, compose_files, required},
     service::{ResourceApi, Rows, WriteOptions, is_small, page_request, tenant_of},
 };
 use api::{
@@ -121,7 +121,20 @@ impl Service for Deployments {
         let call = self.0.context.granted_in_tenant(request).await?;
         let v1::ApplyDeploymentRequest { deployment, validate_only, request_id, allow_removal } =
             &call.request;
-        let command = draft::apply(deployment.clone().map(Draft::Deployment));
+        let documents = [v1::Document { draft: deployment.clone().map(Draft::Deployment) }];
+        let command = draft::command(documents[0].clone());
+        let drafts = DraftRequest {
+            documents: &documents,
+            validate_only: *validate_only,
+            request_id,
+            allow_removal,
+            ..DraftRequest::default()
+        };
+        if command.is_ok()
+            && let Some(outcome) = self.1.apply_one_with_passwords(&call, drafts).await?
+        {
+            return Ok(Response::new(outcome));
+        }
         let options = WriteOptions { validate_only: *validate_only, request_id };
         self.0.check_consent(&call, &command, allow_removal, &options).await?;
         self.0.changed(&call, command, options).await

@@ -1,6 +1,9 @@
 //! Packages: immutable versions of applications to deploy.
 
-use crate::service::{ResourceApi, WriteOptions, page_request, tenant_of};
+use crate::{
+    changes::{ChangeApplier, DraftRequest},
+    service::{ResourceApi, WriteOptions, page_request, tenant_of},
+};
 use api::{
     convert::{self, draft},
     selector::Selector,
@@ -12,7 +15,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
 
 /// The service.
-pub(crate) struct Packages(pub(crate) ResourceApi);
+pub(crate) struct Packages(pub(crate) ResourceApi, pub(crate) ChangeApplier);
 
 #[tonic::async_trait]
 impl Service for Packages {
@@ -67,7 +70,19 @@ impl Service for Packages {
             self.0.context.linearize(call.deadline).await?;
             manifest::fill_networks(&self.0.context.fork().0, package);
         }
-        let command = draft::apply(package.map(Draft::Package));
+        let documents = [v1::Document { draft: package.map(Draft::Package) }];
+        let command = draft::command(documents[0].clone());
+        let drafts = DraftRequest {
+            documents: &documents,
+            validate_only: *validate_only,
+            request_id,
+            ..DraftRequest::default()
+        };
+        if command.is_ok()
+            && let Some(outcome) = self.1.apply_one_with_passwords(&call, drafts).await?
+        {
+            return Ok(Response::new(outcome));
+        }
         self.0
             .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
             .await

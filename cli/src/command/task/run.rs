@@ -154,13 +154,6 @@ async fn targets(session: &Session, arguments: &Arguments, tenant: &str) -> Resu
 
 fn spec(arguments: &Arguments, targets: Value) -> Result<Value, Failure> {
     let program = &arguments.program;
-    let command = program.command.as_deref().unwrap_or_default();
-    if let Some(place) = manifest::deploy::passwords::first_in(&program.env, command, &program.args)
-    {
-        let message = format!("{place} seems to have a password, which every viewer could read");
-        let remedy = "store it with `muster secret set`, and pass --env-secret NAME=SECRET/KEY; in an argument, write '${env.NAME}'";
-        return Err(Failure::usage(message, remedy).at("env"));
-    }
     let literals = program.env.iter().map(|(name, text)| (name, json!(text)));
     let secrets = program
         .env_secret

@@ -1,7 +1,10 @@
 //! Takes the passwords out of the manifest of a package, a deployment or a task.
 
 use super::{Hider, Store, hidden_words, is_of_word, is_value, visible};
-use crate::{Change, Present, import::compose::passwords};
+use crate::{
+    Change, Present,
+    import::compose::{Secret, passwords},
+};
 use api::{
     json::Schema,
     v1::{self, document::Draft, object_spec::Spec},
@@ -26,7 +29,7 @@ const FIELDS: [&str; 9] = [
 /// deployment's package.
 ///
 /// # Errors
-/// `INVALID_OPTION` for a password that no host can fill in.
+/// `INVALID_OPTION` for a password that no host can fill in. The change then still has that one.
 pub fn hide_in_change(
     schema: &Schema,
     present: Option<&Present>,
@@ -34,17 +37,88 @@ pub fn hide_in_change(
     declared: &[Parameter],
     store: Store<'_>,
 ) -> Result<(), Rejection> {
-    let has_passwords =
-        |own: &v1::FieldChange| FIELDS.iter().any(|start| own.field.starts_with(start));
-    if present.is_some() && !change.fields.iter().any(has_passwords) {
+    if present.is_some() && !touches_passwords(change) {
         return Ok(());
     }
-    let (mut hider, mut document) =
-        (Hider { application: String::new(), store }, change.document.clone());
+    let mut document = change.document.clone();
+    let result = hide(&mut document, declared, store);
+    if document != change.document {
+        let hidden = Change::new(schema, present, document);
+        change.fields.retain(|own| !own.field.starts_with("spec"));
+        change.fields.extend(hidden.fields.into_iter().filter(|own| own.field.starts_with("spec")));
+        change.document = hidden.document;
+    }
+    result
+}
+
+/// Whether [`hide_in_change`] may find a password in a document.
+pub fn has_passwords(document: &v1::Document) -> bool {
+    if let Some(Draft::Deployment(v1::DeploymentDraft { spec: Some(spec), .. })) = &document.draft {
+        let of_clusters = spec.on_clusters.iter().flat_map(|entry| &entry.parameters);
+        for (key, value) in spec.parameters.iter().chain(of_clusters) {
+            if let Some(v1::value::Value::Literal(text)) = &value.value
+                && is_value(key.rsplit(':').next().unwrap_or_default(), text)
+            {
+                return true;
+            }
+        }
+    }
+    let mut is_found = false;
+    let mut store = |secret: Secret| {
+        is_found = true;
+        ("unused".to_owned(), secret.key)
+    };
+    hide(&mut document.clone(), &[], &mut store).is_err() || is_found
+}
+
+/// The change to a complete resource, which is not merged with the present one.
+pub fn replacement(schema: &Schema, present: Option<&Present>, document: v1::Document) -> Change {
+    let mut change = Change::new(schema, present, document);
+    let is_new = present.is_none() || touches_passwords(&change);
+    if let Some(task) = task_of(&mut change.document).filter(|_| is_new) {
+        move_rest(task);
+    }
+    change
+}
+
+/// Whether a document is a task that muster deletes by itself.
+pub fn is_temporary(document: &v1::Document) -> bool {
+    let Some(Draft::Object(draft)) = &document.draft else { return false };
+    matches!(&draft.spec, Some(v1::ObjectSpec { spec: Some(Spec::Task(task)) }) if task.temporary)
+}
+
+fn touches_passwords(change: &Change) -> bool {
+    change.fields.iter().any(|changed| FIELDS.iter().any(|start| changed.field.starts_with(start)))
+}
+
+fn task_of(document: &mut v1::Document) -> Option<&mut v1::TaskSpec> {
+    let Some(Draft::Object(draft)) = &mut document.draft else { return None };
+    let Some(v1::ObjectSpec { spec: Some(Spec::Task(task)) }) = &mut draft.spec else {
+        return None;
+    };
+    Some(task)
+}
+
+/// Makes arguments of the words that [`take_rest`] finds in the command of a task.
+fn move_rest(task: &mut v1::TaskSpec) {
+    if let Some(process) = &mut task.process
+        && let Ok(rest) = take_rest(&mut process.command, "spec.command")
+    {
+        process.args = [rest, std::mem::take(&mut process.args)].concat();
+    }
+}
+
+fn hide(
+    document: &mut v1::Document,
+    declared: &[Parameter],
+    store: Store<'_>,
+) -> Result<(), Rejection> {
+    let (mut hider, mut result) = (Hider { application: String::new(), store }, Ok(()));
     match &mut document.draft {
         Some(Draft::Package(draft)) => {
             for (position, application) in draft.applications.iter_mut().enumerate() {
-                hider.application(application, &format!("spec.applications[{position}]"))?;
+                result = result
+                    .and(hider.application(application, &format!("spec.applications[{position}]")));
             }
             for profile in draft.catalog.iter_mut().flat_map(|catalog| &mut catalog.profiles) {
                 move_defaults(profile, &draft.applications);
@@ -66,18 +140,9 @@ pub fn hide_in_change(
                 }
             }
         }
-        Some(Draft::Object(v1::ObjectDraft { spec: Some(v1::ObjectSpec { spec: Some(Spec::Task(task)) }), .. }))
-            // Nothing would delete the secret of a temporary one, so that is rejected instead.
-            if !task.temporary => hider.task(task)?,
         _ => {}
     }
-    if document != change.document {
-        let hidden = Change::new(schema, present, document);
-        change.fields.retain(|own| !own.field.starts_with("spec"));
-        change.fields.extend(hidden.fields.into_iter().filter(|own| own.field.starts_with("spec")));
-        change.document = hidden.document;
-    }
-    Ok(())
+    task_of(document).map_or(result, |task| hider.task(task))
 }
 
 /// Makes each default with a password an override of its profile, because a default cannot name a secret.
@@ -171,11 +236,11 @@ impl Hider<'_> {
 
     fn task(&mut self, task: &mut v1::TaskSpec) -> Result<(), Rejection> {
         "task".clone_into(&mut self.application);
-        let mut process = task.process.clone().unwrap_or_default();
-        // The next merge would keep moved words among the arguments, and so repeat them.
-        if !take_rest(&mut process.command, "spec.command")?.is_empty() {
-            return Err(visible("spec.command", "the command", "pass it in `args`"));
+        // The next merge of another task would keep moved words among the arguments, and so repeat them.
+        if task.temporary {
+            move_rest(task);
         }
+        let mut process = task.process.clone().unwrap_or_default();
         // A merge keeps the variables of the last apply.
         task.env.retain(|name, _| {
             !is_of_word(name) || process.args.iter().any(|word| word.contains(name.as_str()))
@@ -184,6 +249,9 @@ impl Hider<'_> {
         if let Some(own) = &mut task.process {
             self.inline_files(&mut own.files, &mut task.env);
             self.words("COMMAND", &process.command.join(" "), &mut own.args, &mut task.env);
+        }
+        if !take_rest(&mut process.command, "spec.command")?.is_empty() {
+            return Err(visible("spec.command", "the command", "pass it in `args`"));
         }
         Ok(())
     }

@@ -106,3 +106,38 @@ async fn tenant_gets_the_passwords_of_an_extension_and_no_others() {
     copy_missing(&node.context).await;
     assert_eq!(stored(&node, "beta"), ["a-Pw"]);
 }
+
+#[tokio::test]
+async fn passwords_of_a_temporary_task_are_secrets() {
+    let node = start().await;
+    let task =
+        "kind: Task, metadata: {name: dump}, spec: {image: IMAGE, targets: {clusters: [north]},
+  temporary: true, env: {TOKEN: a-Pw}, files: {/my.cnf: password=second-Pw}}";
+    apply(&node, &[task]).await;
+    assert_eq!(stored(&node, "acme"), ["a-Pw", "password=second-Pw"]);
+}
+
+#[tokio::test]
+async fn typed_methods_hide_passwords_and_have_one_outcome_for_each_document() {
+    let node = start().await;
+    let mut command = testing::package("acme", "shop", digest(1));
+    let Command::ApplyPackage { applications, .. } = &mut command else { unreachable!() };
+    applications[0].driver = DriverKind::Container;
+    applications[0].env.insert("TOKEN".to_owned(), Value::Literal("a-Pw".to_owned()));
+    let document = api::convert::draft::document(&command).unwrap();
+    let Some(v1::document::Draft::Package(package)) = document.draft.clone() else {
+        unreachable!()
+    };
+    let channel = node.client(Some(operator("ann")));
+    let mut packages = v1::packages_client::PackagesClient::new(channel.clone());
+    let one = v1::ApplyPackageRequest { package: Some(package.clone()), ..Default::default() };
+    let outcome = Box::pin(packages.apply(one)).await.unwrap().into_inner();
+    assert_eq!((outcome.resource, outcome.changed), (package.resource, true));
+
+    let mut client = v1::apply_client::ApplyClient::new(channel);
+    let batch = v1::ApplyRequest { documents: vec![document], ..Default::default() };
+    let again = Box::pin(client.apply(batch)).await.unwrap().into_inner();
+    assert_eq!(Vec::from_iter(again.outcomes.iter().map(|outcome| outcome.changed)), [false]);
+    assert_hidden(&node, &again);
+    assert_eq!(stored(&node, "acme"), ["a-Pw"]);
+}
