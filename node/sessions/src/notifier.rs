@@ -20,6 +20,7 @@ pub(crate) async fn run(sessions: Sessions) {
     let ledger = sessions.context().ledger.clone();
     loop {
         let after = ledger.read(|state| state.globals.revision);
+        let mut restore = ledger.read(|state| *state.globals.unconfirmed_restore);
         if let Ok(mut events) = ledger.watch(after) {
             // The sessions read the state, which includes changes before the watch began.
             sessions.wake_all();
@@ -29,6 +30,11 @@ pub(crate) async fn run(sessions: Sessions) {
                 let further = from_fn(|| events.try_next()?.ok());
                 let batch: Vec<_> = once(event).chain(further).take(EVENTS_MAX).collect();
                 sessions.notify(&batch);
+                // A confirmation changes no row, but agents keep old addresses until then.
+                let present = ledger.read(|state| *state.globals.unconfirmed_restore);
+                if std::mem::replace(&mut restore, present) != present {
+                    sessions.wake_all();
+                }
             }
         }
         sleep(crate::SWEEP).await;
@@ -115,8 +121,14 @@ impl Sessions {
         if listed_addresses(&change.before) != listed_addresses(&change.after) {
             self.wake_cluster_ports(tenant, |state| state.cluster_of(tenant, name).cloned());
         }
-        if data_report(&change.before) != data_report(&change.after) {
+        let has_reported = data_report(&change.before) != data_report(&change.after);
+        if has_reported {
             self.wake_neighbours(&host);
+        }
+        // The hosts of any cluster may have kept addresses for it.
+        let was_forgotten = matches!(&change.before, Some(Row::Host(row)) if row.was_forgotten());
+        if was_forgotten && (has_reported || change.after.is_none()) {
+            self.wake_all();
         }
         let (was, is) = (site_share(&change.before), site_share(&change.after));
         for site in was.into_iter().chain(is).filter(|_| was != is) {
