@@ -132,18 +132,24 @@ pub(super) async fn run(
         Ok(admitted) => admitted,
         Err(error) => return answer::<Attachment>(&mut stream, Err(&error.into())).await,
     };
+    let mut refusal = None;
     if request.shares_loopback {
         // Before the answer, so that the program's first connection finds the host's ports.
-        let mut loopback = tcp::SharedLoopback::new(network.clone(), peer.clone(), &request).await;
-        loopback.update().await;
-        listeners.spawn(loopback.follow());
+        match tcp::SharedLoopback::new(network.clone(), peer.clone(), &request).await {
+            Ok(mut loopback) => {
+                loopback.update().await;
+                listeners.spawn(loopback.follow());
+            }
+            Err(error) => refusal = Some(Refusal::from(error)),
+        }
     }
     let attachment = if request.is_disabled {
         Attachment { address: Ipv4Addr::LOCALHOST, gateway: Ipv4Addr::LOCALHOST }
     } else {
         Attachment { address: peer.address, gateway: peer.gateway }
     };
-    let mut is_alive = answer(&mut stream, Ok(attachment)).await.is_ok();
+    let line = refusal.as_ref().map_or(Ok(attachment), Err);
+    let mut is_alive = answer(&mut stream, line).await.is_ok() && refusal.is_none();
     while is_alive {
         is_alive = tokio::select! {
             // Nothing more is sent, so this returns at the container's end.

@@ -1,11 +1,8 @@
 //! Finds the TCP ports that accept connections at 127.0.0.1 of a network namespace.
 //!
-//! `sock_diag` visits only the listeners. The tables in `/proc` take about fifty times as long, because the kernel
-//! walks through all slots for connections, so they serve only a kernel that lacks that module.
+//! `sock_diag` visits only the listeners. The tables in `/proc` take about fifty times as long.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -22,33 +19,22 @@ const REQUEST_BYTES: u32 = 72;
 const LISTEN: u32 = 10;
 
 /// The listeners of one network namespace.
-pub(super) struct ListeningPorts {
-    /// A process in the namespace.
-    pid: u32,
-    /// `None` if the kernel does not answer on it.
-    socket: Option<OwnedFd>,
-}
+pub(super) struct ListeningPorts(OwnedFd);
 
 impl ListeningPorts {
-    /// A socket for the namespace of this thread.
-    pub(super) fn socket() -> nix::Result<OwnedFd> {
+    /// Those in the namespace of this thread. Fails if the kernel does not list them.
+    pub(super) fn open() -> nix::Result<Self> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        socket(AddressFamily::Netlink, SockType::Datagram, flags, SockProtocol::NetlinkSockDiag)
-    }
-
-    pub(super) fn new(pid: u32, socket: Option<OwnedFd>) -> Self {
-        Self { pid, socket: socket.filter(|socket| ask(socket, libc::AF_INET).is_some()) }
-    }
-
-    pub(super) fn is_cheap(&self) -> bool {
-        self.socket.is_some()
+        let protocol = SockProtocol::NetlinkSockDiag;
+        let socket = socket(AddressFamily::Netlink, SockType::Datagram, flags, protocol)?;
+        ask(&socket, libc::AF_INET).ok_or(nix::errno::Errno::EPROTONOSUPPORT)?;
+        Ok(Self(socket))
     }
 
     pub(super) fn read(&self) -> BTreeSet<u16> {
-        let Some(socket) = &self.socket else { return from_tables(self.pid) };
         // A kernel may lack IPv6.
         let families = [libc::AF_INET, libc::AF_INET6].into_iter();
-        families.filter_map(|family| ask(socket, family)).flatten().collect()
+        families.filter_map(|family| ask(&self.0, family)).flatten().collect()
     }
 }
 
@@ -94,42 +80,20 @@ fn is_reached(address: IpAddr) -> bool {
     address.is_unspecified() || address == Ipv4Addr::LOCALHOST
 }
 
-fn from_tables(pid: u32) -> BTreeSet<u16> {
-    let (mut ports, listen) = (BTreeSet::new(), format!("{LISTEN:02X}"));
-    for table in ["tcp", "tcp6"] {
-        let Ok(file) = File::open(format!("/proc/{pid}/net/{table}")) else { continue };
-        let rows = BufReader::new(file).lines().map_while(Result::ok).skip(1);
-        // Listeners come first, and a busy host has many connections.
-        let rows = rows.take_while(|row| row.split_whitespace().nth(3) == Some(listen.as_str()));
-        ports.extend(rows.filter_map(|row| loopback_port(&row)));
-    }
-    ports
-}
-
-/// The port in a row of the table, if its address is 127.0.0.1 or the wildcard.
-fn loopback_port(row: &str) -> Option<u16> {
-    let (address, port) = row.split_whitespace().nth(1)?.split_once(':')?;
-    let loopback = format!("{:08X}", u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets()));
-    let is_reached = address.ends_with(&loopback) || address.bytes().all(|digit| digit == b'0');
-    u16::from_str_radix(port, 16).ok().filter(|_| is_reached)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::net::TcpListener;
 
     #[test]
-    fn both_sources_have_only_the_listeners_of_loopback() {
-        for socket in [ListeningPorts::socket().ok(), None] {
-            let ports = ListeningPorts::new(std::process::id(), socket);
-            for (address, expected) in [("127.0.0.1:0", true), ("127.0.0.2:0", false)] {
-                let listener = TcpListener::bind(address).unwrap();
-                let number = listener.local_addr().unwrap().port();
-                // Another test may have the same number at 127.0.0.1.
-                if expected || TcpListener::bind(("127.0.0.1", number)).is_ok() {
-                    assert_eq!(ports.read().contains(&number), expected, "{address}");
-                }
+    fn only_the_listeners_of_loopback_are_found() {
+        let ports = ListeningPorts::open().unwrap();
+        for (address, expected) in [("127.0.0.1:0", true), ("127.0.0.2:0", false)] {
+            let listener = TcpListener::bind(address).unwrap();
+            let number = listener.local_addr().unwrap().port();
+            // Another test may have the same number at 127.0.0.1.
+            if expected || TcpListener::bind(("127.0.0.1", number)).is_ok() {
+                assert_eq!(ports.read().contains(&number), expected, "{address}");
             }
         }
     }

@@ -20,7 +20,7 @@ use super::{Direction, Owner, accept, connect, listener, relay, reset_on_close};
 use crate::network::ports::{bound, new_socket};
 use crate::network::server::{Network, inside};
 use crate::network::session::Peer;
-use crate::network::{HostPort, JoinRequest};
+use crate::network::{HostPort, JoinRequest, USE_HOST};
 
 const POLL: Duration = Duration::from_millis(250);
 /// A program that depends on a new container may connect as soon as that is ready.
@@ -43,21 +43,23 @@ impl SharedLoopback {
         network: Arc<Network>,
         peer: Arc<Peer>,
         request: &JoinRequest,
-    ) -> Self {
-        let of_host = ListeningPorts::new(std::process::id(), ListeningPorts::socket().ok());
-        let socket = inside(&peer.namespace, ListeningPorts::socket).await;
-        let of_container = ListeningPorts::new(request.pid, socket.ok());
+    ) -> io::Result<Self> {
+        let of_host = ListeningPorts::open().map_err(|error| {
+            let message =
+                format!("this host lacks the kernel module tcp_diag ({error}); {USE_HOST}");
+            io::Error::new(io::ErrorKind::Unsupported, message)
+        })?;
+        let of_container = inside(&peer.namespace, ListeningPorts::open).await?;
         let published = request.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
         let published = published.copied().collect();
         let (relayed, listeners) = (BTreeMap::new(), JoinSet::new());
-        Self { network, peer, of_host, of_container, published, relayed, listeners }
+        Ok(Self { network, peer, of_host, of_container, published, relayed, listeners })
     }
 
     pub(in crate::network) async fn follow(mut self) {
         let began_at = Instant::now();
         loop {
-            let is_early = began_at.elapsed() < START && self.of_host.is_cheap();
-            sleep(if is_early { POLL_AT_START } else { POLL }).await;
+            sleep(if began_at.elapsed() < START { POLL_AT_START } else { POLL }).await;
             while self.listeners.try_join_next().is_some() {}
             self.update().await;
         }
