@@ -3,6 +3,7 @@
 //! `content` derives versions and fingerprints from its content, and `source` has the steps that only Git sources take.
 
 mod content;
+mod merged;
 mod source;
 mod spelling;
 mod start;
@@ -12,10 +13,10 @@ pub use source::ComposeField;
 
 use crate::{
     Change, Kind, Present, Target,
-    change::{canonical, metadata},
+    change::metadata,
     defaults::{self, ImageDefaults},
     field::{self, Field, Problem},
-    merge, patch, path, read,
+    patch, path, read,
     sops::{ONLY_SOURCES_DECRYPT, reject_cipher_text},
     text::{self, Part},
     yaml::{self, Node, Position},
@@ -243,49 +244,6 @@ impl Document {
         draft: &mut v1::Document,
     ) -> Vec<v1::Warning> {
         defaults::fill(state, &self.tree, images, draft)
-    }
-
-    /// Merges its `draft` with the present resource.
-    ///
-    /// # Errors
-    /// If the merged manifest is invalid.
-    pub fn merge(
-        &self,
-        schema: &Schema,
-        mut draft: v1::Document,
-        present: Option<&Present>,
-    ) -> Result<Change, Errors> {
-        // Packages never change, and role bindings are replaced as a whole.
-        if matches!(self.kind(), Some(Kind::Package | Kind::RoleBinding)) {
-            if let Some(present) = present {
-                present.keep_records(&mut draft);
-            }
-            return Ok(Change::new(schema, present, draft));
-        }
-        let tree = self.respelled(schema);
-        let named = merge::fields(&tree.to_json());
-        let seen = metadata(&mut draft).and_then(|(_, revision)| *revision);
-        Ok(match (present, seen) {
-            (None, None) => Change::new(schema, None, draft).guarded(0, &named),
-            // An export has every field, so it says nothing about those that its user cares for.
-            (None, Some(_)) => Change::new(schema, None, draft).guarded(0, &BTreeSet::new()),
-            (Some(present), Some(seen)) => {
-                defaults::keep_days(&tree, present, &mut draft);
-                let change = Change::new(schema, Some(present), draft);
-                // A manifest without changes overwrites nothing, so its revision does not matter.
-                let revision = if change.fields.is_empty() { present.revision } else { seen };
-                change.guarded(revision, &present.applied)
-            }
-            (Some(present), None) => {
-                let wanted = canonical(schema, &draft);
-                let merged =
-                    merge::merge(present.manifest.clone(), &wanted, &named, &present.applied);
-                let merged = Node { position: self.tree.position, ..Node::from_json(&merged) };
-                let mut merged = self.read(&merged, |root| read::draft(root, schema, ""))?;
-                defaults::keep_days(&tree, present, &mut merged);
-                Change::new(schema, Some(present), merged).guarded(present.revision, &named)
-            }
-        })
     }
 
     /// Applies it as a patch to the present resource, or to an empty one.

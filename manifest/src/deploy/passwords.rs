@@ -6,6 +6,7 @@ mod files;
 mod manifests;
 pub mod values;
 
+pub(crate) use manifests::with_moved_words;
 pub use manifests::{has_passwords, hide_in_change, is_temporary, replacement};
 
 use super::{Source, invalid};
@@ -250,26 +251,24 @@ impl Hider<'_> {
         probes: [&mut Option<v1::Probe>; 4],
         env: &mut BTreeMap<String, v1::Value>,
     ) -> Result<(), Rejection> {
+        let mut result = Ok(());
         for (field, probe) in ["STARTUP", "CHECK", "LIVENESS", "IDLE"].into_iter().zip(probes) {
             match probe.as_mut().and_then(|probe| probe.check.as_mut()) {
                 Some(Check::Exec(exec)) if !exec.command.is_empty() => {
                     let (program, words) = exec.command.split_at_mut(1);
                     if passwords::is_in(&program[0]) {
-                        return Err(visible(
-                            at,
-                            "the program of a probe",
-                            "pass it in an argument",
-                        ));
+                        result =
+                            Err(visible(at, "the program of a probe", "pass it in an argument"));
                     }
                     self.words(field, &program[0], words, env);
                 }
                 Some(Check::HttpGet(get)) if passwords::is_in(&get.path) => {
-                    return Err(visible(at, "the path of a probe", "check with a command"));
+                    result = Err(visible(at, "the path of a probe", "check with a command"));
                 }
                 _ => {}
             }
         }
-        Ok(())
+        result
     }
 
     /// `None` if it has only placeholders, or is invalid.

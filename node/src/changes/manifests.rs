@@ -208,7 +208,11 @@ impl Manifests {
                 let warnings =
                     entry.document.fill_defaults(trial.so_far(), &entry.images, &mut draft);
                 trial.warnings.extend(warnings);
-                entry.document.merge(schema, draft, present.as_ref())
+                if trial.so_far().is_before(18) {
+                    entry.document.merge(schema, draft, present.as_ref())
+                } else {
+                    entry.document.merge_for_hiding(schema, draft, present.as_ref())
+                }
             }
             (ApplyMode::Patch, None) => {
                 return Err(one(unknown(

@@ -81,6 +81,17 @@ pub fn replacement(schema: &Schema, present: Option<&Present>, document: v1::Doc
     change
 }
 
+/// The draft of a task with the passwords of its command among its arguments. `None` if it has none there, or if its
+/// `change` is not hidden.
+pub(crate) fn with_moved_words(
+    mut draft: v1::Document,
+    present: Option<&Present>,
+    change: &Change,
+) -> Option<v1::Document> {
+    let is_new = present.is_none() || touches_passwords(change);
+    (is_new && task_of(&mut draft).is_some_and(move_rest)).then_some(draft)
+}
+
 /// Whether a document is a task that muster deletes by itself.
 pub fn is_temporary(document: &v1::Document) -> bool {
     let Some(Draft::Object(draft)) = &document.draft else { return false };
@@ -99,13 +110,13 @@ fn task_of(document: &mut v1::Document) -> Option<&mut v1::TaskSpec> {
     Some(task)
 }
 
-/// Makes arguments of the words that [`take_rest`] finds in the command of a task.
-fn move_rest(task: &mut v1::TaskSpec) {
-    if let Some(process) = &mut task.process
-        && let Ok(rest) = take_rest(&mut process.command, "spec.command")
-    {
-        process.args = [rest, std::mem::take(&mut process.args)].concat();
-    }
+/// Makes arguments of the words that [`take_rest`] finds in the command of a task. Returns whether there were any.
+fn move_rest(task: &mut v1::TaskSpec) -> bool {
+    let Some(process) = &mut task.process else { return false };
+    let rest = take_rest(&mut process.command);
+    let is_moved = !rest.is_empty();
+    process.args = [rest, std::mem::take(&mut process.args)].concat();
+    is_moved
 }
 
 fn hide(
@@ -177,13 +188,17 @@ fn move_defaults(profile: &mut v1::Profile, applications: &[v1::Application]) {
 }
 
 /// Removes the words from the first password on from a command, because a host fills only arguments.
-fn take_rest(command: &mut Vec<String>, at: &str) -> Result<Vec<String>, Rejection> {
-    let Some((program, words)) = command.split_first() else { return Ok(Vec::new()) };
-    if passwords::is_in(program) {
+fn take_rest(command: &mut Vec<String>) -> Vec<String> {
+    let Some((program, words)) = command.split_first() else { return Vec::new() };
+    let first = hidden_words(program, words).iter().position(|is_hidden| *is_hidden);
+    first.map(|position| command.split_off(position + 1)).unwrap_or_default()
+}
+
+fn check_program(command: &[String], at: &str) -> Result<(), Rejection> {
+    if command.first().is_some_and(|program| passwords::is_in(program)) {
         return Err(visible(at, "the program", "pass it in `args`"));
     }
-    let first = hidden_words(program, words).iter().position(|is_hidden| *is_hidden);
-    Ok(first.map(|position| command.split_off(position + 1)).unwrap_or_default())
+    Ok(())
 }
 
 impl Hider<'_> {
@@ -207,9 +222,12 @@ impl Hider<'_> {
         }
         let v1::Application { env, artifacts, process, .. } = application;
         self.variables(env, true);
+        // The typed API only warns, so the other passwords are hidden after an error too.
+        let mut result = Ok(());
         if let Some(v1::Process { command, args, migrations, files, .. }) = process {
             self.inline_files(files, env);
-            let rest = take_rest(command, at)?;
+            result = check_program(command, at);
+            let rest = take_rest(command);
             let program = command.join(" ");
             *args = [rest.clone(), std::mem::take(args)].concat();
             self.words("COMMAND", &program, args, env);
@@ -217,8 +235,8 @@ impl Hider<'_> {
                 self.application = format!("{at}/{}", migration.name);
                 let inherits =
                     migration.command.is_empty() && !artifacts.contains_key(&migration.name);
-                let rest =
-                    if inherits { rest.clone() } else { take_rest(&mut migration.command, at)? };
+                result = result.and(check_program(&migration.command, at));
+                let rest = if inherits { rest.clone() } else { take_rest(&mut migration.command) };
                 let program = if inherits { program.clone() } else { migration.command.join(" ") };
                 migration.args = [rest, std::mem::take(&mut migration.args)].concat();
                 self.variables(&mut migration.env, false);
@@ -231,12 +249,12 @@ impl Hider<'_> {
             &mut application.liveness_probe,
             &mut application.idle_probe,
         ];
-        self.probes(at, probes, &mut application.env)
+        result.and(self.probes(at, probes, &mut application.env))
     }
 
     fn task(&mut self, task: &mut v1::TaskSpec) -> Result<(), Rejection> {
         "task".clone_into(&mut self.application);
-        // The next merge of another task would keep moved words among the arguments, and so repeat them.
+        // A patch of another task would keep moved words among the arguments, and so repeat them.
         if task.temporary {
             move_rest(task);
         }
@@ -250,9 +268,29 @@ impl Hider<'_> {
             self.inline_files(&mut own.files, &mut task.env);
             self.words("COMMAND", &process.command.join(" "), &mut own.args, &mut task.env);
         }
-        if !take_rest(&mut process.command, "spec.command")?.is_empty() {
+        check_program(&process.command, "spec.command")?;
+        if !take_rest(&mut process.command).is_empty() {
             return Err(visible("spec.command", "the command", "pass it in `args`"));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn password_in_the_program_leaves_none_in_the_arguments() {
+        let process = v1::Process {
+            command: vec!["run --token=a-Pw".to_owned()],
+            args: vec!["--password=b-Pw".to_owned()],
+            ..Default::default()
+        };
+        let mut application = v1::Application { process: Some(process), ..Default::default() };
+        let mut store = |secret: Secret| ("shop".to_owned(), secret.key);
+        let mut hider = Hider { application: String::new(), store: &mut store };
+        assert!(hider.application(&mut application, "spec").is_err());
+        assert_eq!(application.process.unwrap().args, ["${env.PASSWORD_OF_COMMAND_1}"]);
     }
 }

@@ -16,8 +16,8 @@ use manifest::{
     import::compose,
 };
 use model::{
-    Command, Deployment, DeploymentSpec, Name, ObjectKind, Package, Rejection, ReleaseKey, Secret,
-    State, Value,
+    Command, Deployment, DeploymentSpec, Name, ObjectKind, ObjectSpec, Package, Rejection,
+    ReleaseKey, Secret, State, Value,
     limits::{SECRET_KEYS_MAX, SECRET_MAX_BYTES},
     named_secrets,
     rejection::Code,
@@ -231,7 +231,7 @@ impl ProjectSecret {
         }
         self.delete_versions(trial, outdated.take())?;
         match trial.add_command(pruned) {
-            // A task or a database has a value that no package has any more.
+            // A database or the frozen spec of a task has a value that nothing else has any more.
             Err(rejection) if rejection.code == Code::InUse.as_str() => {
                 trial.add_command(command(false)?)
             }
@@ -288,6 +288,7 @@ impl ProjectSecret {
         let of_charts = specs.iter().copied().flat_map(DeploymentSpec::stand_ins);
         kept.extend(of_charts.filter(|found| found.0 == self.name).map(|found| found.1));
         kept.extend(needed.into_iter().flat_map(|package| self.keys_of(package)));
+        kept.extend(self.keys(values_of_tasks(state, &self.tenant)));
         // The spec with the passwords of flags comes after the secret.
         kept.extend(self.values.keys().map(String::as_str));
         let fits = |keys: &BTreeSet<&str>| {
@@ -352,6 +353,15 @@ fn values_of_spec(spec: &DeploymentSpec) -> impl Iterator<Item = &Value> {
         .map(|changes| &changes.env)
         .chain(parameters)
         .flat_map(BTreeMap::values)
+}
+
+/// The variables of all tasks, except the temporary ones that have finished.
+fn values_of_tasks<'a>(state: &'a State, tenant: &'a Name) -> impl Iterator<Item = &'a Value> {
+    let variables = state.task_owners(tenant).filter_map(move |(owner, row)| {
+        let ObjectSpec::Task(task) = &row.spec else { return None };
+        (!task.temporary || !state.task_counts(tenant, &owner).is_finished()).then_some(&task.env)
+    });
+    variables.flat_map(BTreeMap::values)
 }
 
 fn values_of_package(package: &Package) -> impl Iterator<Item = &Value> {

@@ -93,6 +93,31 @@ async fn passwords_of_a_task_are_secrets() {
 }
 
 #[tokio::test]
+async fn password_in_the_command_of_a_task_moves_to_its_arguments_once() {
+    let node = start().await;
+    let task =
+        "kind: Task, metadata: {name: dump}, spec: {image: IMAGE, targets: {clusters: [north]},
+  command: [dump, --password, a-Pw, shop]}";
+    apply(&node, &[task]).await;
+    let state = state(&node);
+    let process = &state.task(&name("acme"), &name("dump")).unwrap().process;
+    assert_eq!(process.args, ["${env.PASSWORD_OF_COMMAND_1}", "shop"]);
+    assert_eq!(stored(&node, "acme"), ["a-Pw"]);
+}
+
+#[tokio::test]
+async fn earlier_passwords_of_a_schedule_do_not_fill_its_secret() {
+    let node = start().await;
+    let task =
+        "kind: Task, metadata: {name: dump}, spec: {image: IMAGE, targets: {clusters: [north]},
+  schedule: '30 2 * * *', env: {TOKEN: VALUE}}";
+    for password in ["a-Pw", "b-Pw", "c-Pw"] {
+        apply(&node, &[task.replace("VALUE", password).as_str()]).await;
+    }
+    assert_eq!(stored(&node, "acme"), ["b-Pw", "c-Pw"]);
+}
+
+#[tokio::test]
 async fn tenant_gets_the_passwords_of_an_extension_and_no_others() {
     let node = start().await;
     let package =
