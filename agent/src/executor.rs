@@ -242,7 +242,7 @@ impl<D: Disk> Executor<D> {
             let mut spec = self.spec(folder, assignment, workload).await?;
             (spec.times, spec.chart_step) = (times, chart);
             let secrets = self.secrets(workload).await?;
-            Box::pin(self.secrets.keep_for_log(&id, workload)).await;
+            Box::pin(self.secrets.keep_for_log(&id, workload, &*self.images)).await;
             self.point(Failpoint::DriverBeforePrepare).await?;
             self.driver.prepare(&id, spec).await?;
             *placed = Some((assignment, workload.spec_revision));

@@ -18,6 +18,7 @@ mod layer_sources;
 pub(crate) mod mirror;
 mod modules;
 mod prune;
+mod shipped;
 pub mod stored;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -30,10 +31,14 @@ use std::sync::{Arc, Mutex};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use guard::spec::{ModuleSpec, PodImage};
+use identity::Secret;
 use model::{Digest, ImageTransfer, Name, WholeLayer};
 
 use crate::{download_watch::DownloadProgress, downloads::ImageError};
 pub use stored::StoredImages;
+
+/// Passwords and private keys, or the lines that have them.
+pub type Passwords = Vec<Secret<Vec<u8>>>;
 
 /// The images of this host. Several jobs may fetch the same image at once.
 pub trait HostImages: Send + Sync + 'static {
@@ -107,6 +112,11 @@ pub trait HostImages: Send + Sync + 'static {
 
     /// The modules of a present image in their start order, with paths, arguments and environment.
     fn modules(&self, image: Digest) -> BoxFuture<'_, Result<Vec<ModuleSpec>, ImageError>>;
+
+    /// The texts of a present content that the output of its jobs must not show.
+    fn passwords(&self, _content: Digest) -> BoxFuture<'_, Result<Passwords, ImageError>> {
+        futures::future::ready(Ok(Vec::new())).boxed()
+    }
 
     /// Stored values of a chart. They are downloaded unless they are here.
     fn values<'a>(

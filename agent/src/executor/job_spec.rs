@@ -37,6 +37,8 @@ impl<D: Disk> Executor<D> {
         for content in workload.process.contents().collect::<Vec<_>>() {
             // Finds a damaged one, which is then fetched again.
             self.images.modules(content).await?;
+            // A job must not start without its mask.
+            self.images.passwords(content).await?;
         }
         let env = environment(key, workload);
         if let Some(first) = modules.first_mut()

@@ -16,11 +16,11 @@ use model::{Digest, ImageTransfer, Name, WholeLayer};
 use storage::{Disk, with_causes};
 use tokio::sync::OwnedMutexGuard;
 
-use super::HostImages;
 use super::deltas::PendingDelta;
 use super::mirror::{Form, Mirror};
 use super::modules::UnpackedImage;
 use super::uses::Uses;
+use super::{HostImages, Passwords};
 use crate::config::AgentConfig;
 use crate::control::nodes::ControlNodePool;
 use crate::download_watch::DownloadProgress;
@@ -73,6 +73,8 @@ pub struct StoredImages<D: Disk> {
     fetching: Mutex<BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>>,
     /// Programs whose digest this agent has checked. A power cut may leave zeros in a file of the right size.
     verified: Mutex<BTreeSet<PathBuf>>,
+    /// Those of the contents that this agent has searched.
+    pub(super) passwords: Mutex<BTreeMap<Digest, Passwords>>,
     /// By the digest of their packed layer.
     pub(super) deltas: Mutex<BTreeMap<Digest, PendingDelta>>,
     pub(super) local: LocalContent,
@@ -131,6 +133,7 @@ impl<D: Disk> StoredImages<D> {
             kept: config.work.images_kept,
             fetching: Mutex::default(),
             verified: Mutex::default(),
+            passwords: Mutex::default(),
             deltas: Mutex::default(),
             repairing: tokio::sync::Mutex::default(),
         })
@@ -165,7 +168,10 @@ impl<D: Disk> StoredImages<D> {
     }
 
     /// The description of an unpacked image; `None` if it is missing or damaged.
-    async fn manifest(&self, image: Digest) -> Result<Option<UnpackedImage>, ImageError> {
+    pub(super) async fn manifest(
+        &self,
+        image: Digest,
+    ) -> Result<Option<UnpackedImage>, ImageError> {
         match self.disk.read_file(&self.manifest_path(image), MANIFEST_BYTES_MAX).await {
             Ok(text) => Ok(serde_json::from_slice(&text).ok()),
             Err(fault) if fault.is_not_found() => Ok(None),
@@ -359,6 +365,10 @@ impl<D: Disk> HostImages for StoredImages<D> {
         self.modules_of(image).boxed()
     }
 
+    fn passwords(&self, content: Digest) -> BoxFuture<'_, Result<Passwords, ImageError>> {
+        self.passwords_of(content).boxed()
+    }
+
     fn values<'a>(
         &'a self,
         tenant: &'a Name,
@@ -371,6 +381,7 @@ impl<D: Disk> HostImages for StoredImages<D> {
         &self,
         in_use: BTreeSet<Digest>,
     ) -> BoxFuture<'_, Result<BTreeSet<Digest>, ImageError>> {
+        storage::lock(&self.passwords).retain(|content, _| in_use.contains(content));
         self.remove_unused(in_use).boxed()
     }
 }

@@ -48,7 +48,8 @@ impl<D: Disk> AgentLoop<D> {
         for key in self.found.keys() {
             let launch = self.log.state().job(key).and_then(|job| job.launch.as_ref());
             let (Some(launch), Some(job)) = (launch, naming::job_id(key)) else { continue };
-            if !self.executor.secrets.keep_for_log(&job, &launch.workload).await {
+            let images = &*self.executor.images;
+            if !self.executor.secrets.keep_for_log(&job, &launch.workload, images).await {
                 lacking.push(job);
             }
         }

@@ -118,7 +118,7 @@ impl<D: Disk> TaskAttempt<D> {
             Err(failure) => return AttemptOutcome::Ended(ended(TaskState::Failed, failure.text)),
         };
         if named_secrets(self.order.workload.env.values()).next().is_none() {
-            self.executor.secrets.keep_for_attempt(&id, &self.order.workload).await;
+            self.keep_mask(&id).await;
         }
         let error = if is_new {
             self.start(&id).await.err().map(|error| with_causes(&error))
@@ -147,9 +147,14 @@ impl<D: Disk> TaskAttempt<D> {
         AttemptOutcome::Ended(end)
     }
 
+    async fn keep_mask(&self, id: &JobId) {
+        let Executor { secrets, images, .. } = &*self.executor;
+        secrets.keep_for_attempt(id, &self.order.workload, &**images).await;
+    }
+
     async fn start(&self, id: &JobId) -> Result<(), DriverError> {
         let secrets = self.executor.secrets(&self.order.workload).await?;
-        self.executor.secrets.keep_for_attempt(id, &self.order.workload).await;
+        self.keep_mask(id).await;
         self.executor.driver.start(id, &secrets).await.map(drop)
     }
 

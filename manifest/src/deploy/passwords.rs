@@ -6,6 +6,7 @@ mod files;
 mod manifests;
 pub mod values;
 
+pub use files::in_shipped_file;
 pub(crate) use manifests::with_moved_words;
 pub use manifests::{has_passwords, hide_in_change, is_temporary, replacement};
 

@@ -11,6 +11,7 @@ use storage::Disk;
 use super::{CachedSecret, HostSecrets, Value};
 use crate::driver::JobId;
 use crate::host::naming;
+use crate::images::HostImages;
 
 /// The beginnings of the names for an attempt of a task, and for the log of a job: in the file, and only in memory.
 const ATTEMPT: &str = "attempt/";
@@ -27,7 +28,11 @@ fn numbered<'a>(values: impl IntoIterator<Item = &'a Value>, memory_only: bool) 
 
 impl<D: Disk> HostSecrets<D> {
     /// The values of a workload that are to be hidden, each with whether it stays off the disk. `None` if one is missing.
-    async fn to_hide(&self, workload: &Workload) -> Option<Vec<(Value, bool)>> {
+    async fn to_hide(
+        &self,
+        workload: &Workload,
+        images: &dyn HostImages,
+    ) -> Option<Vec<(Value, bool)>> {
         let mut found = Vec::new();
         for (variable, source) in &workload.env {
             let named = Vec::from_iter(named_secrets([source]));
@@ -39,12 +44,21 @@ impl<D: Disk> HostSecrets<D> {
                 }
             }
         }
+        for content in BTreeSet::from_iter(workload.process.contents()) {
+            let shipped = images.passwords(content).await.ok()?;
+            found.extend(shipped.into_iter().map(|value| (value, false)));
+        }
         Some(found)
     }
 
     /// Keeps the values with which an attempt of this workload starts.
-    pub(crate) async fn keep_for_attempt(&self, job: &JobId, workload: &Workload) {
-        let Some(values) = self.to_hide(workload).await else { return };
+    pub(crate) async fn keep_for_attempt(
+        &self,
+        job: &JobId,
+        workload: &Workload,
+        images: &dyn HostImages,
+    ) {
+        let Some(values) = self.to_hide(workload, images).await else { return };
         let memory_only = named_secrets(workload.env.values()).next().is_none()
             || values.iter().any(|(_, memory_only)| *memory_only);
         let kept = numbered(values.iter().map(|(value, _)| value), memory_only);
@@ -60,8 +74,13 @@ impl<D: Disk> HostSecrets<D> {
     }
 
     /// Adds the values of a workload to those of a job's log. `false` if this host lacks one of them.
-    pub(crate) async fn keep_for_log(&self, job: &JobId, workload: &Workload) -> bool {
-        let Some(present) = self.to_hide(workload).await else { return false };
+    pub(crate) async fn keep_for_log(
+        &self,
+        job: &JobId,
+        workload: &Workload,
+        images: &dyn HostImages,
+    ) -> bool {
+        let Some(present) = self.to_hide(workload, images).await else { return false };
         let mut is_file_old = false;
         for (kind, memory_only) in [(LOG, false), (MEMORY_LOG, true)] {
             let (mut all, name) = (self.lock(), format!("{kind}{job}"));

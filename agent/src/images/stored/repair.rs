@@ -25,7 +25,9 @@ impl<D: Disk> StoredImages<D> {
         let Some(description) = self.manifest(image).await? else { return Ok(()) };
         tracing::info!(%image, "checking the files of an image");
         if let UnpackedImage::Container { container } = description {
-            return self.mend_container(&fetch, image, *container).await;
+            let mended = self.mend_container(&fetch, image, *container).await;
+            storage::lock(&self.passwords).remove(&image);
+            return mended;
         }
         let folder = self.folder(image);
         if blocking(move || Ok(checksum::is_intact(&folder))).await.map_err(transient)?

@@ -1,7 +1,7 @@
-//! Takes the lines with passwords out of the `files` of an application, an override or a task.
+//! Takes the lines with passwords out of the `files` of an application, an override or a task, and finds those of shipped files.
 
 use super::{Hider, OF_SITES, split};
-use crate::import::compose::{Secret, passwords};
+use crate::import::compose::{FILE_MAX_BYTES, Secret, passwords};
 use api::v1::{self, value::Value};
 use model::FILE_PASSWORD_VARIABLE;
 use sha2::{Digest, Sha256};
@@ -9,20 +9,35 @@ use std::collections::BTreeMap;
 
 /// A file with more lines to hide becomes one secret, because the number of variables is limited.
 const LINES_MAX: usize = 8;
+/// A private key is at most this long.
+const KEY_MAX_BYTES: usize = 16 << 10;
 
 /// The lines of a text. A private key counts as one line, because its later ones are not recognisable.
-fn lines(text: &str) -> Vec<String> {
-    let (mut all, mut is_in_key) = (Vec::<String>::new(), false);
-    for line in text.split_inclusive('\n') {
-        match all.last_mut().filter(|_| is_in_key) {
-            Some(key) => key.push_str(line),
-            None => all.push(line.to_owned()),
-        }
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    let (mut start, mut end, mut is_in_key) = (0, 0, false);
+    text.split_inclusive('\n').filter_map(move |line| {
+        end += line.len();
         if line.contains("PRIVATE KEY") {
             is_in_key = line.rfind("BEGIN") > line.rfind("-END");
         }
-    }
-    all
+        (!is_in_key || end == text.len()).then(|| &text[std::mem::replace(&mut start, end)..end])
+    })
+}
+
+/// The passwords of a shipped text file, or the lines that have them, for the mask of a job's output.
+pub fn in_shipped_file<'a>(path: &'a str, text: &'a str) -> impl Iterator<Item = String> + 'a {
+    let has_values = [".yaml", ".yml", ".json"].iter().any(|ending| path.ends_with(ending))
+        && text.len() <= FILE_MAX_BYTES
+        && !passwords::is_foreign(path);
+    let values = if has_values { of_values(text) } else { Vec::new() };
+    // The first line of a key without an end must not take the rest of the file with it.
+    lines(text)
+        .flat_map(|line| line.splitn(if line.len() > KEY_MAX_BYTES { usize::MAX } else { 1 }, '\n'))
+        .map(str::trim)
+        .filter(|line| (4..=KEY_MAX_BYTES).contains(&line.len()))
+        .filter(move |line| passwords::in_file(path, line.as_bytes(), &[]))
+        .map(str::to_owned)
+        .chain(passwords::recognisable(values.iter().map(String::as_str)))
 }
 
 /// The lines of the passwords in a YAML or JSON text. Their names may be on other lines, as in a list of variables.
@@ -68,9 +83,9 @@ impl Hider<'_> {
         env: &mut BTreeMap<String, v1::Value>,
     ) -> String {
         let has_password = |line: &str| passwords::in_file(path, line.as_bytes(), known);
-        let mut all = lines(text);
+        let mut all = Vec::from_iter(lines(text));
         if !(1..=LINES_MAX).contains(&all.iter().filter(|line| has_password(line)).count()) {
-            all = vec![text.to_owned()];
+            all = vec![text];
         }
         // An override of a file gets the same names, and so replaces the variables together with the text.
         let place = hex::encode_upper(Sha256::digest(path));
@@ -78,7 +93,7 @@ impl Hider<'_> {
         // An exported manifest has the placeholders of an earlier change.
         let mut names = names.filter(|name| !text.contains(&format!("{name}}}")));
         let mut hidden = String::new();
-        for line in &all {
+        for line in all {
             if !has_password(line) {
                 hidden.push_str(line);
                 continue;
@@ -132,6 +147,19 @@ mod tests {
         assert!(text.starts_with("port=1\n") && text.contains("${cluster.name}"), "{text}");
         assert!(!text.contains("mx"), "{text}");
         assert_eq!(model::interpolate(text, |name| values.get(name).map(String::as_str)), written);
+    }
+
+    #[test]
+    fn shipped_file_yields_its_passwords_and_no_other_lines() {
+        let found = |path: &str, text: &str| Vec::from_iter(in_shipped_file(path, text));
+        let key = "-----BEGIN PRIVATE KEY-----\nmxkey\n-----END PRIVATE KEY-----";
+        let text = format!("port=1\n{key}\n  password=mxone\r\nuser=ann");
+        assert_eq!(found("app.ini", &text), [key, "password=mxone"]);
+        let text = format!("BEGIN PRIVATE KEY\n{}token=mxtwo", "port=1\n".repeat(KEY_MAX_BYTES));
+        assert_eq!(found("app.ini", &text), ["token=mxtwo"]);
+        let text = "env:\n- name: DB_PASSWORD\n  value: mx-three\n";
+        assert_eq!(found("app.yaml", text), ["mx-three"]);
+        assert!(found("locales/en.json", r#"{"password": "Password"}"#).is_empty());
     }
 
     #[test]

@@ -224,10 +224,15 @@ pub(super) fn is_distinctive(password: &str) -> bool {
 }
 
 /// The passwords to search for in other texts.
-pub(super) fn recognisable<'a>(all: impl Iterator<Item = &'a str>) -> Vec<String> {
+pub(crate) fn recognisable<'a>(all: impl Iterator<Item = &'a str>) -> Vec<String> {
     let all =
         all.map(str::trim).filter(|text| text.len() <= PASSWORD_MAX_BYTES && is_distinctive(text));
     all.collect::<BTreeSet<_>>().into_iter().take(PASSWORDS_MAX).map(str::to_owned).collect()
+}
+
+/// Whether a file belongs to a library or a translation.
+pub(crate) fn is_foreign(path: &str) -> bool {
+    path.split('/').any(|name| FOREIGN_FOLDERS.contains(&name))
 }
 
 /// Whether a file has a private key, or a password by its form or as one of the `known` ones.
@@ -244,7 +249,7 @@ pub(crate) fn in_file(path: &str, content: &[u8], known: &[String]) -> bool {
     if content.contains(&0) {
         return false;
     }
-    let is_foreign = path.split('/').any(|name| FOREIGN_FOLDERS.contains(&name));
+    let is_foreign = is_foreign(path);
     let is_code = CODE_ENDINGS.split(' ').any(|code| code == ending);
     let has_one = |line: &str| {
         let is_comment = line.starts_with(['#', ';']) || line.starts_with("//");

@@ -18,7 +18,8 @@ const TELL: &str = r#"cat >bin/tell <<'END'
 #!/bin/sh
 for word in "$@"; do echo "${word#*=}"; done
 env
-for file in /conf/* /run/secrets/*; do [ -f "$file" ] && cat "$file" && echo; done
+for file in /conf/* /run/secrets/* /shipped/*; do [ -f "$file" ] && cat "$file" && echo; done
+[ ! -f /shipped/app.ini ] || echo "alone $(sed -n s/^password=//p /shipped/app.ini)"
 printf 'halves %.4s' "$B"; sleep 1; echo "${B#????}"
 echo "printed for $LOGIN"
 [ -z "$FAIL" ] || exit 1
@@ -83,8 +84,12 @@ spec:
   overrides: {app: {env: {API_TOKEN: mxsecret-override}, files: {/conf/added: 'token: mxsecret-added'}}}
 ";
 
-const FILES: [(&str, &str); 8] = [
-    ("shipped/app.ini", "password=mxsecret-shipped\n"),
+const FILES: [(&str, &str); 9] = [
+    ("shipped/app.ini", "listen=everywhere\npassword=mxsecret-shipped\n"),
+    (
+        "shipped/id.pem",
+        "-----BEGIN PRIVATE KEY-----\nmxsecretOfContent\n-----END PRIVATE KEY-----\n",
+    ),
     ("chart/Chart.yaml", "apiVersion: v2\nname: chart\nversion: 1.0.0\n"),
     ("chart/templates/map.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: map}\n"),
     ("compose.yaml", COMPOSE),
@@ -137,6 +142,8 @@ fn plant(cluster: &Cluster) {
             "-profile",
             "-default",
             "-parameter",
+            "-shipped",
+            "OfContent",
         ],
     );
     let ends =
@@ -154,6 +161,10 @@ fn plant(cluster: &Cluster) {
     // The logs keep the old value.
     admin(&format!("secret set db word={SECRET}-new --now"));
     await_printed(cluster, "plain", &["-old", "-new"]);
+    fs::write(project.join("shipped/app.ini"), "listen=everywhere\npassword=mxsecret-reshipped\n")
+        .unwrap();
+    admin(&format!("apply -f {} -y", manifests.display()));
+    await_printed(cluster, "written", &["-shipped", "-reshipped"]);
 }
 
 #[test]
@@ -183,6 +194,8 @@ fn viewer_finds_no_planted_secret() {
     assert_answered(&answers, ["Logs/ListLastLines", "acme"], "B=***");
     assert_answered(&answers, ["Events/List", "acme"], "command run on h1: echo");
     assert_answered(&answers, ["Logs/ReadLines", "acme"], "halves ***\"");
+    assert_answered(&answers, ["Logs/ReadLines", "acme"], "listen=everywhere");
+    assert_answered(&answers, ["Logs/ReadLines", "acme"], "alone ***\"");
     assert_absent(&answers, SECRET, true);
     assert_absent(&answers, SHORT, false);
     let finds = |reader: &Reader, text: &str| reader.search(text).contains("\"job\"");
