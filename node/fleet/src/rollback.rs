@@ -26,6 +26,9 @@ pub fn command(state: &State, asked: &v1::RollbackDeploymentRequest) -> Result<C
         return Err(api::reason::bad_field("generation", message, remedy));
     }
     let target = target::choose(state, &tenant, found, asked)?;
+    if asked.with_data {
+        data::check_password_change(state, (&tenant, found), target)?;
+    }
     let mut spec = Box::new(state.rolled_back((&tenant, found), target.spec));
     if target::restores_targets(found, asked) {
         spec.targets = target.spec.targets.clone();

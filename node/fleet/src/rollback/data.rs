@@ -1,6 +1,6 @@
 //! The copies that a rollback with data restores, and the data that it leaves as it is.
 
-use super::target::{RollbackTarget, before_update};
+use super::target::{RollbackTarget, before_update, other_program};
 use api::{reason::NOT_CONFIRMED, schedule::local_text, v1};
 use model::{
     BackupKey, Class, Command, Contact, CopyEventKind, CopyState, Deployment, DeploymentSpec, Name,
@@ -147,6 +147,34 @@ pub(super) fn unfinished_rollback<'a>(
     };
     (is_open || has_begun())
         .then_some(RollbackTarget { generation: row.meta.generation, spec: &row.spec })
+}
+
+/// Rejects a rollback with data that would only undo a Compose password, if there are copies of the version before that.
+/// A new password makes no copy. Going further back unasked could set aside days of writes.
+pub(super) fn check_password_change(
+    state: &State,
+    (tenant, row): (&Name, &Deployment),
+    target: RollbackTarget<'_>,
+) -> Result<(), Rejection> {
+    let has_copies = |spec: &DeploymentSpec| {
+        let plan = DataPlan::of(state, tenant, row, None, spec);
+        plan.is_under_way || !plan.copies.is_empty()
+    };
+    if !state.differ_only_in_passwords(tenant, [target.spec, &row.spec]) || has_copies(target.spec)
+    {
+        return Ok(());
+    }
+    let earlier = other_program(state, (tenant, row), Some(target), &row.spec);
+    let Some(earlier) = earlier.filter(|earlier| has_copies(earlier.spec)) else { return Ok(()) };
+    let message = format!(
+        "generation {} of {} differs only in a password, and a new password makes no copy",
+        target.generation, row.meta.name
+    );
+    let remedy = format!(
+        "add `--to {}` to return to the version, the data and the passwords from before the last update",
+        earlier.generation
+    );
+    Err(Rejection { remedy, ..Code::NoBackup.reject(message).at("with_data") })
 }
 
 /// Says that a rollback without data crosses a migration or a one-shot service, if a host has a copy from before that.

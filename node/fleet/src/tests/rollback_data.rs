@@ -247,8 +247,15 @@ fn data_that_is_older_than_a_password_needs_consent() {
         sites.come_to_rest();
 
         // A rollback of all sites brings a Compose password back, but not the value of a secret.
-        if changed != Some("web.TOKEN") {
-            let mut all = v1::RollbackDeploymentRequest { with_data: true, ..plain_rollback(0) };
+        let mut all = v1::RollbackDeploymentRequest { with_data: true, ..plain_rollback(0) };
+        if changed == Some("web.TOKEN") {
+            let copied = sites.row().revisions.iter().rfind(|past| past.spec.version == "21");
+            let generation = copied.unwrap().generation;
+            let remedy = rollback::command(&sites.fleet.state, &all).unwrap_err().remedy;
+            assert!(remedy.contains(&format!("`--to {generation}`")), "{remedy}");
+            all.generation = generation;
+            rollback::command(&sites.fleet.state, &all).unwrap();
+        } else {
             let rejection = rollback::command(&sites.fleet.state, &all).err();
             let is_asked = rejection.map(|rejection| rejection.message.contains("secret db,"));
             assert_eq!(is_asked, changed.map(|_| true));
