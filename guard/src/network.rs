@@ -159,6 +159,9 @@ pub(crate) struct Attachment {
     pub(crate) address: Ipv4Addr,
     /// The address that stands for the host.
     pub(crate) gateway: Ipv4Addr,
+    /// Whether its 127.0.0.1 is shared with the host.
+    #[serde(default)]
+    pub(crate) shares_loopback: bool,
 }
 
 /// The first line from the network guard. Like the other lines it may be read by another release.

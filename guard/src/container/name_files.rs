@@ -17,6 +17,8 @@ use crate::network::{Attachment, RESOLVER};
 
 const NAME_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
 const LOCALHOST: &str = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n";
+/// `::1` is not shared with the host, and some programs use only the first address of `localhost`.
+const SHARED_LOCALHOST: &str = "127.0.0.1 localhost\n::1 ip6-localhost ip6-loopback\n";
 
 /// The settings of a container that its files depend on.
 #[derive(Default)]
@@ -50,12 +52,13 @@ impl Settings {
 
     fn hosts(&self, of_host: &str) -> String {
         let mut text = match self.network {
+            Some(network) if network.shares_loopback => SHARED_LOCALHOST.to_owned(),
             Some(_) => LOCALHOST.to_owned(),
             None if of_host.contains("localhost") => of_host.to_owned(),
             None => format!("{LOCALHOST}{of_host}"),
         };
         let (own, host) = match self.network {
-            Some(Attachment { address, gateway }) => (address, gateway),
+            Some(Attachment { address, gateway, .. }) => (address, gateway),
             None => (Ipv4Addr::new(127, 0, 1, 1), Ipv4Addr::LOCALHOST),
         };
         let extra = self.extra_hosts.iter().filter_map(|entry| extra_host(entry));
@@ -168,7 +171,7 @@ mod tests {
 
     fn private() -> Settings {
         let (address, gateway) = (Ipv4Addr::new(10, 9, 0, 6), Ipv4Addr::new(10, 9, 0, 1));
-        let network = Some(Attachment { address, gateway });
+        let network = Some(Attachment { address, gateway, shares_loopback: false });
         Settings { hostname: Some("web".into()), network, ..Settings::default() }
     }
 
@@ -187,6 +190,15 @@ mod tests {
             shared.hosts(of_host),
             format!("{of_host}\n127.0.0.1 host\n2001:db8::7 plc\n127.0.1.1 web\n")
         );
+    }
+
+    #[test]
+    fn localhost_is_only_the_shared_address_for_a_sidecar() {
+        let mut settings = private();
+        settings.network.as_mut().unwrap().shares_loopback = true;
+        let hosts = settings.hosts("");
+        let lines = hosts.lines().filter(|line| line.split(' ').any(|word| word == "localhost"));
+        assert_eq!(Vec::from_iter(lines), ["127.0.0.1 localhost"]);
     }
 
     #[test]

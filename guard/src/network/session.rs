@@ -143,11 +143,12 @@ pub(super) async fn run(
             Err(error) => refusal = Some(Refusal::from(error)),
         }
     }
-    let attachment = if request.is_disabled {
-        Attachment { address: Ipv4Addr::LOCALHOST, gateway: Ipv4Addr::LOCALHOST }
+    let (address, gateway) = if request.is_disabled {
+        (Ipv4Addr::LOCALHOST, Ipv4Addr::LOCALHOST)
     } else {
-        Attachment { address: peer.address, gateway: peer.gateway }
+        (peer.address, peer.gateway)
     };
+    let attachment = Attachment { address, gateway, shares_loopback: request.shares_loopback };
     let line = refusal.as_ref().map_or(Ok(attachment), Err);
     let mut is_alive = answer(&mut stream, line).await.is_ok() && refusal.is_none();
     while is_alive {
