@@ -49,6 +49,7 @@ pub fn hide(
 ) -> Result<(), Rejection> {
     let mut hider = Hider { application: request.app.clone(), store };
     hider.parameters(&mut request.parameters, declared);
+    check_placeholders(&request.parameters, "parameters")?;
     hider.variables(&mut request.env, true);
     let Some(settings) = &mut request.settings else { return Ok(()) };
     if settings.command.as_deref().is_some_and(passwords::is_in) {
@@ -211,6 +212,25 @@ fn has_own_text(text: &str) -> bool {
     split(text, &OF_SITES).iter().step_by(2).any(|piece| !piece.is_empty())
 }
 
+fn has_placeholder(text: &str) -> bool {
+    split(text, &OF_SITES).len() > 1
+}
+
+/// Rejects a password beside a placeholder, for values that cannot be joined from texts and secrets.
+fn check_placeholders(values: &BTreeMap<String, v1::Value>, at: &str) -> Result<(), Rejection> {
+    for (key, value) in values {
+        if let Some(Value::Literal(text)) = &value.value
+            && has_placeholder(text)
+            && has_own_text(text)
+            && is_value(key.rsplit(':').next().unwrap_or_default(), text)
+        {
+            let remedy = "give the password in a value of its own, without a placeholder";
+            return Err(visible(at, &quoted(key), remedy));
+        }
+    }
+    Ok(())
+}
+
 struct Hider<'a> {
     application: String,
     store: Store<'a>,
@@ -235,7 +255,7 @@ impl Hider<'_> {
         for (name, value) in env {
             if let Some(Value::Literal(text)) = &value.value
                 && passwords::is_variable(name, text)
-                && (may_join || !text.contains("${"))
+                && (may_join || !has_placeholder(text))
                 // A chart needs a number, such as that of `tokenLength`, with its type.
                 && (text.parse::<u8>().is_err() || name.to_ascii_lowercase().ends_with("password"))
                 && let Some(hidden) = self.variable(name, text)
@@ -333,10 +353,10 @@ impl Hider<'_> {
                 && !own.is_empty()
                 && own.iter().all(is_text)
                 && is_value(name, text)
-                && !text.contains("${")
                 && own.iter().all(|parameter| parameter.objection(text).is_none())
+                && let [whole] = &split(text, &OF_SITES)[..]
             {
-                let secret = self.keep(key, 0, text);
+                let secret = self.keep(key, 0, whole);
                 value.value = Some(Value::SecretRef(secret));
             }
         }

@@ -1,6 +1,6 @@
 //! Takes the passwords out of the manifest of a package, a deployment or a task.
 
-use super::{Hider, Store, hidden_words, is_of_word, is_value, visible};
+use super::{Hider, Store, check_placeholders, hidden_words, is_of_word, is_value, visible};
 use crate::{
     Change, Present,
     import::compose::{Secret, passwords},
@@ -140,12 +140,15 @@ fn hide(
         }
         Some(Draft::Deployment(v1::DeploymentDraft { spec: Some(spec), .. })) => {
             hider.parameters(&mut spec.parameters, declared);
+            result = check_placeholders(&spec.parameters, "spec.parameters");
             for (name, changes) in &mut spec.overrides {
                 hider.changes(format!("overrides/{name}"), changes);
             }
             for (position, entry) in spec.on_clusters.iter_mut().enumerate() {
                 hider.application = format!("onClusters/{position}");
                 hider.parameters(&mut entry.parameters, declared);
+                let at = format!("spec.onClusters[{position}].parameters");
+                result = result.and(check_placeholders(&entry.parameters, &at));
                 for (name, changes) in &mut entry.overrides {
                     hider.changes(format!("onClusters/{position}/{name}"), changes);
                 }
@@ -240,6 +243,7 @@ impl Hider<'_> {
                 let program = if inherits { program.clone() } else { migration.command.join(" ") };
                 migration.args = [rest, std::mem::take(&mut migration.args)].concat();
                 self.variables(&mut migration.env, false);
+                result = result.and(check_placeholders(&migration.env, at));
                 self.words("MIGRATION", &program, &mut migration.args, &mut migration.env);
             }
         }
@@ -272,13 +276,41 @@ impl Hider<'_> {
         if !take_rest(&mut process.command).is_empty() {
             return Err(visible("spec.command", "the command", "pass it in `args`"));
         }
-        Ok(())
+        // `check_task` judges a temporary task, which may be the copy of a stored one.
+        if task.temporary { Ok(()) } else { check_placeholders(&task.env, "spec.env") }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Whether a parameter and a task's variable with this password are accepted, and the stored values.
+    fn hidden_in_parameter_and_task(text: &str) -> ([bool; 2], Vec<String>) {
+        let value = v1::Value { value: Some(v1::value::Value::Literal(text.to_owned())) };
+        let (mut task, mut spec) = (v1::TaskSpec::default(), v1::DeploymentSpec::default());
+        task.env.insert("PASSWORD".to_owned(), value.clone());
+        spec.parameters.insert("PASSWORD".to_owned(), value);
+        let draft = v1::DeploymentDraft { spec: Some(spec), ..Default::default() };
+        let mut document = v1::Document { draft: Some(Draft::Deployment(draft)) };
+        let declared = [Parameter { name: "PASSWORD".to_owned(), ..Default::default() }];
+        let mut stored = Vec::new();
+        let mut store = |secret: Secret| {
+            stored.push(String::from_utf8(secret.value).unwrap());
+            ("shop".to_owned(), secret.key)
+        };
+        let of_parameter = hide(&mut document, &declared, &mut store);
+        let of_task = Hider { application: String::new(), store: &mut store }.task(&mut task);
+        ([of_parameter.is_ok(), of_task.is_ok()], stored)
+    }
+
+    #[test]
+    fn password_with_braces_is_hidden_and_one_beside_a_placeholder_is_rejected() {
+        let found = hidden_in_parameter_and_task;
+        assert_eq!(found("a${b}-Pw"), ([true; 2], vec!["a${b}-Pw".to_owned(); 2]));
+        assert_eq!(found("pg://u:a-Pw@${cluster.name}"), ([false; 2], Vec::new()));
+        assert_eq!(found("${cluster.labels.pin}"), ([true; 2], Vec::new()));
+    }
 
     #[test]
     fn password_in_the_program_leaves_none_in_the_arguments() {
