@@ -47,7 +47,13 @@ fn of_values(text: &str) -> Vec<String> {
         let value = String::from_utf8_lossy(&secret.value);
         let lines = value.lines().map(str::trim);
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with("${"));
-        found.extend(lines.map(str::to_owned));
+        for line in lines {
+            found.push(line.to_owned());
+            // YAML folds several lines into one.
+            if !text.contains(line) {
+                found.extend(line.split_whitespace().map(str::to_owned));
+            }
+        }
         (String::new(), String::new())
     };
     let mut documents = crate::chart::values(text).unwrap_or_default();
@@ -160,6 +166,12 @@ mod tests {
         let text = "env:\n- name: DB_PASSWORD\n  value: mx-three\n";
         assert_eq!(found("app.yaml", text), ["mx-three"]);
         assert!(found("locales/en.json", r#"{"password": "Password"}"#).is_empty());
+    }
+
+    #[test]
+    fn each_line_of_a_folded_password_is_found() {
+        let found = of_values("password: >-\n  mxone\n  mxtwo\n");
+        assert_eq!(found, ["mxone mxtwo", "mxone", "mxtwo"]);
     }
 
     #[test]
