@@ -69,7 +69,45 @@ async fn check_tenant(link: &Link, tenant: &str, level: u32) -> Section {
         Ok(review) => judge_data(&mut section, &review),
         Err(error) => unread(&mut section, &["data"], error),
     }
+    if let Err(error) = check_passwords(link, tenant, &mut section).await {
+        unread(&mut section, &["passwords"], error);
+    }
     section
+}
+
+/// Names the deployments that have a readable password, as earlier releases stored them.
+async fn check_passwords(
+    link: &Link,
+    tenant: &str,
+    section: &mut Section,
+) -> Result<(), LinkError> {
+    let mut request = v1::ListRequest {
+        tenant: tenant.into(),
+        page_size: PAGE_SIZE.cast_signed(),
+        ..Default::default()
+    };
+    loop {
+        let page = link.call(rpc::deployments::List, request.clone()).await?;
+        for deployment in page.deployments {
+            let draft = v1::DeploymentDraft { spec: deployment.spec, ..Default::default() };
+            let document = v1::Document { draft: Some(v1::document::Draft::Deployment(draft)) };
+            if manifest::deploy::passwords::has_passwords(&document) {
+                let name = deployment.meta.unwrap_or_default().name;
+                let message = format!(
+                    "viewers can read a password in the overrides or parameters of deployment {name}"
+                );
+                section.warning(
+                    "passwords",
+                    &message,
+                    "deploy it with a new password from a secret",
+                );
+            }
+        }
+        if page.next_page_token.is_empty() {
+            return Ok(());
+        }
+        request.page_token = page.next_page_token;
+    }
 }
 
 fn judge_data(section: &mut Section, review: &v1::DataReview) {

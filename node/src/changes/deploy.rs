@@ -7,8 +7,11 @@ use api::{
     v1::{self, deploy_request::Source as Wanted},
 };
 use consensus::Ledger;
-use manifest::deploy::{self, Source, passwords};
-use model::{Name, Rejection};
+use manifest::{
+    Change, Target,
+    deploy::{self, Source, passwords},
+};
+use model::{Name, Parameter, Rejection};
 use node_core::{access::AuthorizedCall, grpc_status::rejected, rows::name_in};
 use tonic::Status;
 
@@ -18,6 +21,33 @@ struct Deploy {
     source: Option<Source>,
     /// The passwords that were taken out of the request.
     secret: Option<ProjectSecret>,
+    /// The parameters of the package.
+    declared: Vec<Parameter>,
+}
+
+impl Deploy {
+    /// Adds the passwords of the request, and those that an earlier release has left in the changed deployment.
+    fn add_secret(
+        &self,
+        schema: &Schema,
+        trial: &mut DryRun,
+        change: &mut Change,
+    ) -> Result<(), Status> {
+        let Some(mut secret) = self.secret.clone() else { return Ok(()) };
+        let present =
+            Target::of(&change.document).and_then(|target| trial.present(schema, &target));
+        if present.is_some() && !trial.so_far().is_before(18) {
+            // One that no host can fill in is not of this request, and must not prevent the update.
+            _ = passwords::hide_in_change(
+                schema,
+                present.as_ref(),
+                change,
+                &self.declared,
+                &mut |value| secret.insert(&trial.context, value),
+            );
+        }
+        if secret.size() > 0 { secret.add_to(trial, "") } else { Ok(()) }
+    }
 }
 
 impl Plan for Deploy {
@@ -26,10 +56,10 @@ impl Plan for Deploy {
         let changes =
             deploy::deploy(schema, trial.state(), &self.request, source).map_err(rejected)?;
         let last = changes.len().saturating_sub(1);
-        for (position, change) in changes.into_iter().enumerate() {
+        for (position, mut change) in changes.into_iter().enumerate() {
             // The deployment comes last.
-            if let Some(secret) = self.secret.as_ref().filter(|_| position == last) {
-                secret.add_to(trial, "")?;
+            if position == last {
+                self.add_secret(schema, trial, &mut change)?;
             }
             trial.add_generated(change).map_err(|rejection| self.error(0, rejection))?;
         }
@@ -116,7 +146,11 @@ impl ChangeApplier {
         self.context.linearize(call.deadline).await?;
         if self.remembered(&options).is_some() {
             return self
-                .commit(&call, options, Deploy { request, source: None, secret: None })
+                .commit(
+                    &call,
+                    options,
+                    Deploy { request, source: None, secret: None, declared: Vec::new() },
+                )
                 .await;
         }
         let preview = request.validate_only;
@@ -186,11 +220,7 @@ impl ChangeApplier {
                 secret.insert(&self.context, value)
             });
         }
-        Ok(Deploy {
-            request,
-            source: Some(source),
-            secret: Some(secret).filter(|own| own.size() > 0),
-        })
+        Ok(Deploy { request, source: Some(source), secret: Some(secret), declared })
     }
 
     /// See [`deploy::make_typed`].

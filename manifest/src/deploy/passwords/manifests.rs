@@ -11,8 +11,10 @@ use api::{
 };
 use model::{Parameter, Rejection};
 
-/// The beginnings of the fields that may have passwords.
-const FIELDS: [&str; 9] = [
+/// The beginnings of the fields that may have passwords, and of those whose change restarts the jobs anyway.
+const FIELDS: [&str; 11] = [
+    "spec.package",
+    "spec.version",
     "spec.files",
     "spec.profiles",
     "spec.parameters",
@@ -310,6 +312,19 @@ mod tests {
         assert_eq!(found("a${b}-Pw"), ([true; 2], vec!["a${b}-Pw".to_owned(); 2]));
         assert_eq!(found("pg://u:a-Pw@${cluster.name}"), ([false; 2], Vec::new()));
         assert_eq!(found("${cluster.labels.pin}"), ([true; 2], Vec::new()));
+    }
+
+    #[test]
+    fn new_version_hides_stored_passwords_and_new_targets_do_not() {
+        let hides = |field: &str| {
+            let fields = vec![v1::FieldChange { field: field.to_owned(), ..Default::default() }];
+            touches_passwords(&Change {
+                document: v1::Document::default(),
+                fields,
+                warnings: Vec::new(),
+            })
+        };
+        assert!(hides("spec.version") && !hides("spec.targets.clusters"));
     }
 
     #[test]

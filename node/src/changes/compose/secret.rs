@@ -31,6 +31,7 @@ use std::{
 use tonic::Status;
 
 /// The values of one version of a project.
+#[derive(Clone)]
 pub(in crate::changes) struct ProjectSecret {
     tenant: Name,
     deployment: Name,
