@@ -8,6 +8,7 @@ pub(crate) mod extension;
 pub(crate) mod grant;
 pub(crate) mod group;
 pub(crate) mod image_containers;
+pub(crate) mod lasting_address;
 pub(crate) mod needed;
 pub(crate) mod network;
 pub(crate) mod npm;

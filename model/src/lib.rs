@@ -61,6 +61,7 @@ pub use catalog::extension::{CatalogCommand, EXTENSION_LABEL};
 pub use catalog::grant::{CDI_ALL, Grant, cdi_name};
 pub use catalog::group::{RestartPolicy, StartCondition};
 pub use catalog::image_containers::ImageContainers;
+pub use catalog::lasting_address::{ADDRESS, parse_lasting_address};
 pub use catalog::needed::{EXPIRES_ANNOTATION, Expiry, IDLE_IMAGES_ANNOTATION};
 pub use catalog::network::{Network, Protocol, PublishedPort, parse_subnet};
 pub use catalog::npm::{ContentReplacement, NPM_METADATA, npm_tag, npm_unpublished_tag};

@@ -40,6 +40,7 @@ pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
         sidecar_of,
         reservations,
         failover_without_data,
+        address,
     } = process.clone();
     let file = |(path, options): (&String, &FileOptions)| {
         let FileOptions { executable, template } = *options;
@@ -61,6 +62,7 @@ pub(crate) fn to_proto(process: &Process) -> Option<v1::Process> {
         correct_drift: *correct_drift,
         stop_after_ms: *stop_after_ms,
         failover_without_data: *failover_without_data,
+        address: address.0,
         file_options: file_options.iter().map(file).collect(),
         chart: super::chart::to_proto(&chart),
         group: group.as_ref().map(Name::to_string).unwrap_or_default(),
@@ -114,6 +116,7 @@ pub(crate) fn from_proto(process: Option<v1::Process>) -> FieldResult<Process> {
         correct_drift: process.correct_drift.into(),
         stop_after_ms: process.stop_after_ms.into(),
         failover_without_data: process.failover_without_data.into(),
+        address: process.address.into(),
         container: container.into(),
         file_options: model::Added(file_options.collect()),
         chart: super::chart::from_proto(process.chart).within("chart")?.into(),

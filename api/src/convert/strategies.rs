@@ -191,6 +191,7 @@ fn process() -> BoxedStrategy<Process> {
                 namespace: namespace.into(),
                 correct_drift: correct_drift.into(),
                 failover_without_data: correct_drift.then_some(false).into(),
+                address: if correct_drift { "192.168.1.50" } else { "" }.to_owned().into(),
                 ..Default::default()
             }
         })

@@ -88,6 +88,10 @@ pub struct Process {
     /// restarts nothing.
     #[serde(default)]
     pub failover_without_data: Added<1810, Option<bool>>,
+    /// An IPv4 address of the site's network that its host holds while it runs, or one placeholder for a label of the
+    /// cluster. An order has the value. Empty: none.
+    #[serde(default)]
+    pub address: Added<1899, String>,
 }
 
 /// Settings of one of an application's files.

@@ -116,6 +116,8 @@ impl Component {
     pub const FINGERPRINT: &str = "fingerprint";
     /// Kind of a program that runs modules, such as `java`. The detail is its path.
     pub const INTERPRETER: &str = "interpreter";
+    /// Kind and name of the fact that the agent lacks the rights to add addresses.
+    pub const NO_ADDRESSES: &str = "no-addresses";
     /// Kind of the available updates of the operating system. The name is their number.
     pub const UPDATES: &str = "updates";
     /// Name of the problem of a host whose Kubernetes does not answer, or whose node is not ready.
