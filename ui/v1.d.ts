@@ -627,6 +627,8 @@ export type Cluster = {
   health: Health;
   health_text: string;
   inherited: { [key: string]: InheritedLabel };
+  names: SiteName[];
+  addresses: SiteAddress[];
 };
 
 export type ClusterDraft = {
@@ -3453,6 +3455,23 @@ export type SilenceSpec = {
 };
 
 export type SilenceState = "active" | "waiting" | "expired";
+
+export type SiteAddress = {
+  address: string;
+  deployment: string;
+  application: string;
+  host: string;
+  trouble: string;
+};
+
+export type SiteName = {
+  name: string;
+  deployment: string;
+  ports: string[];
+  shared_networks: string[];
+  ready_hosts: string[];
+  unready_hosts: string[];
+};
 
 export type SitePin = {
   cluster: string;
