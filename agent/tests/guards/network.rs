@@ -82,7 +82,7 @@ pub(crate) async fn up(fixture: &GuardedFixture, job: &str, mut spec: JobSpec) -
 }
 
 /// Runs steps in a container, and compares the result of each.
-async fn expect(fixture: &GuardedFixture, job: &str, steps: &[(&str, &str)]) {
+pub(crate) async fn expect(fixture: &GuardedFixture, job: &str, steps: &[(&str, &str)]) {
     let words = ["/job", "job", "try"].into_iter().chain(steps.iter().map(|(step, _)| *step));
     let (said, _) = fixture.command(&name(job), &words.collect::<Vec<_>>(), None).await;
     let results: Vec<_> = steps.iter().map(|(step, _)| *step).zip(said.lines()).collect();

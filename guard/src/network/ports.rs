@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use model::{Process, Protocol, ServiceSpec};
+use model::{MEMBERS_PORT, Process, Protocol, ServiceSpec};
 use nix::errno::Errno;
 use nix::sys::socket::{
     AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, bind, listen, setsockopt, socket,
@@ -19,7 +19,7 @@ pub struct HostPort {
     pub address: Option<IpAddr>,
     /// The number on the host.
     pub number: u16,
-    /// The number in the container.
+    /// The number in the container; 0 for the members' port, whose callers name one.
     pub target: u16,
     /// The protocol.
     pub protocol: Protocol,
@@ -31,11 +31,16 @@ pub struct HostPort {
 impl HostPort {
     /// The ports that a workload publishes; none if it uses the host's network.
     pub fn all_of(serving: &ServiceSpec, process: &Process) -> Vec<Self> {
+        let is_member = process.network.as_ref().is_some_and(|network| !network.shared.is_empty());
         let ports = serving.ports.iter().filter(|_| process.network.is_some());
         let ports = ports.filter_map(|(name, number)| {
             let (number, way) = ((*number)?, process.published(name).cloned().unwrap_or_default());
-            let target = if way.target == 0 { number } else { way.target };
-            let (protocol, cluster_only) = (way.protocol, *way.cluster_only);
+            let (target, cluster_only) = match way.target {
+                _ if is_member && name.as_str() == MEMBERS_PORT => (0, true),
+                0 => (number, *way.cluster_only),
+                target => (target, *way.cluster_only),
+            };
+            let protocol = way.protocol;
             Some(Self { address: way.address.parse().ok(), number, target, protocol, cluster_only })
         });
         ports.collect()

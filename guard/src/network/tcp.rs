@@ -27,9 +27,11 @@ use super::session::Peer;
 mod listening;
 mod liveness;
 mod loopback;
+mod members;
 mod outwards;
 
 pub(super) use loopback::SharedLoopback;
+pub(super) use members::serve_members;
 pub(super) use outwards::relay_outwards;
 
 /// The size of a pipe: the most that an ordinary user may ask for.
@@ -93,11 +95,7 @@ pub(super) async fn relay_inwards(
     loop {
         let (client, from) = accept(&listener).await;
         reset_on_close(&client, true);
-        // A program of this host connects from the address that it connects to.
-        let is_local = || {
-            from.ip().is_loopback() || client.local_addr().is_ok_and(|own| own.ip() == from.ip())
-        };
-        if port.cluster_only && !is_local() && !network.is_of_cluster(from.ip()) {
+        if port.cluster_only && !is_of_cluster(&network, &client, from) {
             peer.note("unpublished", || {
                 let (client, target) = (from.ip(), port.target);
                 format!("rejected {client}, which is no host of the cluster: port {target} is not published")
@@ -113,6 +111,13 @@ pub(super) async fn relay_inwards(
             tokio::spawn(relay(network.clone(), owner, client, server));
         }
     }
+}
+
+/// Whether a client is on this host, or on another one of the cluster.
+fn is_of_cluster(network: &Network, client: &TcpStream, from: SocketAddr) -> bool {
+    // A program of this host connects from the address that it connects to.
+    let is_local = client.local_addr().is_ok_and(|local| local.ip() == from.ip());
+    from.ip().is_loopback() || is_local || network.is_of_cluster(from.ip())
 }
 
 /// Connects to a container from an address, and from another port if that one is in use.
