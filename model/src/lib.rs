@@ -63,7 +63,7 @@ pub use catalog::group::{RestartPolicy, StartCondition};
 pub use catalog::image_containers::ImageContainers;
 pub use catalog::lasting_address::{ADDRESS, parse_lasting_address};
 pub use catalog::needed::{EXPIRES_ANNOTATION, Expiry, IDLE_IMAGES_ANNOTATION};
-pub use catalog::network::{Network, Protocol, PublishedPort, parse_subnet};
+pub use catalog::network::{MEMBERS_PORT, Network, Protocol, PublishedPort, parse_subnet};
 pub use catalog::npm::{ContentReplacement, NPM_METADATA, npm_tag, npm_unpublished_tag};
 pub use catalog::package::{
     Application, Image, ImageOrigin, ImageParts, OnDisconnect, Package, Value, ValuePart, Version,
@@ -178,7 +178,8 @@ pub use planted::PlantedBug;
 pub use rejection::{Class, Outcome, Rejection, Reply};
 pub use release::*;
 pub use route::{
-    Endpoint, FreedPort, Route, RoutingTable, Service, changes_endpoints, socket_address,
+    Access, Endpoint, FreedPort, Lookup, NameCaller, Route, RoutingTable, Service, Way,
+    changes_endpoints, internal_name, socket_address,
 };
 pub use source::{
     AppliedFields, AppliedSpec, Approval, COMPOSE_ANNOTATION, CommitCause, CommitError, CommitInfo,

@@ -3,10 +3,12 @@
 mod certificate;
 mod freed_ports;
 mod index;
+mod names;
 mod table;
 
 pub use freed_ports::FreedPort;
 pub(crate) use index::RouteIndex;
+pub use names::{Access, Lookup, NameCaller, Way, internal_name};
 pub use table::{Endpoint, RoutingTable, Service, changes_endpoints, socket_address};
 
 use crate::{

@@ -4,7 +4,8 @@ pub mod changes;
 
 use super::field::{self, FieldResult};
 use crate::{reason::bad_field, v1};
-use model::{Endpoint, Name, Route, RoutingTable, Service};
+use model::{Access, Endpoint, Name, Route, RoutingTable, Service};
+use std::collections::BTreeMap;
 
 pub(super) fn to_proto(route: &Route) -> v1::RouteSpec {
     v1::RouteSpec {
@@ -43,13 +44,10 @@ pub fn table_to_proto(table: &RoutingTable) -> v1::RoutingTable {
         slot: copy.slot.clone(),
         host: copy.host.to_string(),
         address: copy.address.clone(),
-        ports: copy
-            .ports
-            .iter()
-            .map(|(name, number)| (name.to_string(), (*number).into()))
-            .collect(),
+        ports: ports_to_proto(&copy.ports),
         ready: copy.ready,
         host_lost: copy.host_lost,
+        access: (!copy.access.is_default()).then(|| access_to_proto(&copy.access)),
     };
     let applications = table.applications.iter().map(|(key, service)| {
         let copies = service.copies.iter().map(copy).collect();
@@ -85,13 +83,52 @@ pub fn table_from_proto(table: v1::RoutingTable) -> FieldResult<RoutingTable> {
 }
 
 fn copy_from_proto(copy: v1::RoutedCopy) -> FieldResult<Endpoint> {
-    let v1::RoutedCopy { slot, host, address, ports, ready, host_lost } = copy;
-    let port = |(name, number): (String, u32)| {
-        let number = u16::try_from(number).map_err(|_| {
-            bad_field("ports", format!("{number} is not a valid port"), "use 1 to 65535")
-        })?;
-        Ok((field::name("ports", &name)?, number))
-    };
-    let ports = ports.into_iter().map(port).collect::<FieldResult<_>>()?;
-    Ok(Endpoint { slot, host: field::name("host", &host)?, address, ports, ready, host_lost })
+    let v1::RoutedCopy { slot, host, address, ports, ready, host_lost, access } = copy;
+    let (host, ports) = (field::name("host", &host)?, ports_from_proto(ports)?);
+    let access = access_from_proto(access.unwrap_or_default())?;
+    Ok(Endpoint { slot, host, address, ports, ready, host_lost, access })
+}
+
+fn access_to_proto(access: &Access) -> v1::CopyAccess {
+    let udp = access.udp.iter().map(|(inside, outside)| (u32::from(*inside), u32::from(*outside)));
+    v1::CopyAccess {
+        targets: ports_to_proto(&access.targets),
+        bound: access.bound.iter().map(Name::to_string).collect(),
+        udp: udp.collect(),
+        host_network: access.host_network,
+        shared: access.shared.iter().cloned().collect(),
+        aliases: access.aliases.iter().cloned().collect(),
+        members_port: access.members_port.into(),
+        superseded: access.superseded,
+    }
+}
+
+fn access_from_proto(access: v1::CopyAccess) -> FieldResult<Access> {
+    let udp = access.udp.into_iter();
+    let udp = udp.map(|(inside, outside)| Ok((port_number(inside)?, port_number(outside)?)));
+    let bound = access.bound.iter().map(|name| field::name("bound", name));
+    Ok(Access {
+        targets: ports_from_proto(access.targets)?,
+        bound: bound.collect::<FieldResult<_>>()?,
+        udp: udp.collect::<FieldResult<_>>()?,
+        host_network: access.host_network,
+        shared: access.shared.into_iter().collect(),
+        aliases: access.aliases.into_iter().collect(),
+        members_port: port_number(access.members_port)?,
+        superseded: access.superseded,
+    })
+}
+
+fn ports_to_proto(ports: &BTreeMap<Name, u16>) -> BTreeMap<String, u32> {
+    ports.iter().map(|(name, number)| (name.to_string(), (*number).into())).collect()
+}
+
+fn ports_from_proto(ports: BTreeMap<String, u32>) -> FieldResult<BTreeMap<Name, u16>> {
+    let ports = ports.into_iter();
+    ports.map(|(name, number)| Ok((field::name("ports", &name)?, port_number(number)?))).collect()
+}
+
+fn port_number(number: u32) -> FieldResult<u16> {
+    u16::try_from(number)
+        .map_err(|_| bad_field("ports", format!("{number} is not a valid port"), "use 1 to 65535"))
 }

@@ -313,7 +313,7 @@ fn with_free_version(
     let content = content.replace(", reservations: None", "");
     let content = content.replace(", failover_without_data: None", "");
     let content = content.replace(", networks: [], disabled: false", "");
-    let content = content.replace(", cluster_only: false", "");
+    let content = content.replace(", cluster_only: false", "").replace(", shared: []", "");
     let content = content.replace(", host_loopback: false, host: false", "");
     // Stored versions with a given policy end with it, and equal content must find them.
     let policy = if has_policy { policy_suffix(&application) } else { "" };

@@ -12,6 +12,9 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
+/// The name, among the port numbers of a copy, of the port through which the members of its shared networks reach it.
+pub const MEMBERS_PORT: &str = "muster-members";
+
 /// A container's place in the private network of its group. Outside a group, each replica has a network of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,6 +38,8 @@ pub struct Network {
     pub host_loopback: Added<1892, bool>,
     /// Whether a task asks for the host's network instead. An application or a workload has no `Network` then.
     pub host: Added<1893, bool>,
+    /// The networks of its cluster that it is in. Their members reach each other's TCP ports by their short names.
+    pub shared: Added<1883, BTreeSet<String>>,
 }
 
 /// The way from a port of the host to a port of a container.

@@ -1,6 +1,6 @@
 //! The routing table of a cluster: its routes, and the addresses of all copies with ports.
 
-use super::{Route, is_host_name};
+use super::{Access, Route, is_host_name};
 use crate::{
     Contact, Host, HostState, Job, JobKey, Name, OnDisconnect, Phase, Placement, ReplicaMode,
     State, limits::ROUTED_PORTS_MAX,
@@ -41,6 +41,9 @@ pub struct Endpoint {
     pub ready: bool,
     /// Whether the host is out of contact with the control nodes.
     pub host_lost: bool,
+    /// How it is reached by name.
+    #[serde(default, skip_serializing_if = "Access::is_default")]
+    pub access: Access,
 }
 
 impl RoutingTable {
@@ -234,6 +237,7 @@ impl State {
                     ports,
                     ready: is_ready(copy) && !has_ended && !has_to_stop,
                     host_lost,
+                    access: Access::default(),
                 })
             }));
         }

@@ -19,6 +19,7 @@ pub(super) fn network_to_proto(network: Network) -> v1::Network {
         disabled,
         host_loopback,
         host,
+        shared,
     } = network;
     let port = |(name, PublishedPort { target, protocol, address, cluster_only }): (Name, _)| {
         let protocol = match protocol {
@@ -43,6 +44,7 @@ pub(super) fn network_to_proto(network: Network) -> v1::Network {
         disabled: disabled.0,
         host_loopback: host_loopback.0,
         host: host.0,
+        shared: shared.0.into_iter().collect(),
     }
 }
 
@@ -71,6 +73,7 @@ pub(super) fn network_from_proto(network: v1::Network) -> FieldResult<Network> {
         disabled: Added(network.disabled),
         host_loopback: Added(network.host_loopback),
         host: Added(network.host),
+        shared: Added(network.shared.into_iter().collect()),
     })
 }
 

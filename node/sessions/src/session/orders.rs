@@ -278,6 +278,7 @@ pub(super) fn machine_orders(
             .map(|all| v1::HostPeers { hosts: all.filter_map(peer).collect() }),
         cluster_addresses: state.cluster_addresses_for(tenant, host),
         keeps_addresses: state.has_cluster_ports(tenant, host) && state.keeps_cluster_addresses(tenant, host),
+        network_key: Default::default(),
         prefetch: due.iter().map(ToString::to_string).collect(),
         image_uses: uses.into_iter().map(|(own, image)| (own, image.to_string())).collect(),
         run: row.present_run().map(|run| v1::HostRun {
