@@ -22,6 +22,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("CHART_NOT_ENDED", "its Helm release could not be uninstalled or scaled to zero"),
     ("LEASE_EXPIRED", "the host's lease ended, so a `stop` job was terminated"),
     ("LOOPBACK", "it runs, but listens only on loopback at a port that a route names"),
+    ("ADDRESS", "it runs, but its host has lost its address, or another machine answers for it"),
     ("STOPPED", "it was told to stop"),
     ("DRIVER", "the program could not be started"),
     ("IMAGE", "the image could not be fetched, verified or unpacked on the host"),

@@ -68,6 +68,21 @@ pub(crate) fn needs(state: &State, words: &mut ScriptWords) -> ParseResult<Strin
     Ok(out)
 }
 
+/// `show addresses acme/h1`: the lasting addresses in the orders of a host's jobs and tasks.
+pub(crate) fn addresses(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
+    let (tenant, host) = words.pair()?;
+    let jobs = state.orders(&tenant, &host).into_iter().filter(|order| order.scheduled.active);
+    let tasks = state.tasks_on(&tenant, &host).filter_map(|(_, row)| row.order.as_ref());
+    let tasks = tasks.map(|order| (format!("task {}", order.job), order.workload.clone()));
+    let mut out = String::new();
+    for (job, workload) in
+        jobs.map(|order| (order.key.to_string(), order.scheduled.workload)).chain(tasks)
+    {
+        writeln!(out, "{job} on {host}: {:?}", *workload.process.address)?;
+    }
+    Ok(out)
+}
+
 /// `show users acme/h1`: the users of a host's jobs and tasks.
 pub(crate) fn users(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;

@@ -258,6 +258,10 @@ pub(crate) fn profile(words: &mut ScriptWords) -> ParseResult<HostProfile> {
         kind: model::Component::EXECUTABLES.into(),
         ..interpreter(user)
     }));
+    components.extend(words.flag("rootless").then(|| model::Component {
+        kind: model::Component::NO_ADDRESSES.into(),
+        ..interpreter(model::Component::NO_ADDRESSES.into())
+    }));
     let restic = interpreter(model::Component::RESTIC.into());
     components.extend(
         words

@@ -403,6 +403,7 @@ fn process(application: &Name, words: &mut ScriptWords) -> ParseResult<Process> 
     process.stop_after_ms.0 =
         words.take("stop-after").map(parse::duration_ms).transpose()?.unwrap_or(0);
     process.failover_without_data.0 = words.take("failover-empty").map(|word| word == "yes");
+    process.address.0 = words.take("lasting").unwrap_or_default();
     let after = words.take("after").unwrap_or_default();
     for (later, first) in after.split(',').filter_map(|pair| pair.split_once(':')) {
         if later == application.as_str() {

@@ -193,6 +193,7 @@ impl State {
             let names = secrets::site_secrets(workload.env.values()).map(|(pattern, _)| pattern);
             all.extend(texts.chain(names).flat_map(Placeholder::all_in));
         }
+        all.extend(Placeholder::all_in(&process.address));
         let is_chart = workload.driver == DriverKind::Helm;
         for (path, text) in &process.files {
             if process.file_options.get(path).map_or(is_chart, |file| file.template) {

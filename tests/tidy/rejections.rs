@@ -43,7 +43,7 @@ fn every_reason_of_a_job_is_documented_and_no_other() {
     }
     given.extend([model::HeldUpdate::REASON, model::LOOPBACK, model::NO_ANSWER].map(str::to_owned));
     given.extend([model::DEFERRED, model::DEFER_EXPIRED].map(str::to_owned));
-    given.extend([model::UNSTABLE, model::REGRESSION].map(str::to_owned));
+    given.extend([model::UNSTABLE, model::REGRESSION, model::ADDRESS].map(str::to_owned));
     given.extend(model::CHART_FLAWS.map(str::to_owned));
     assert!(given.len() >= 15, "the walk must find the reasons: {given:?}");
     for code in &given {

@@ -107,6 +107,9 @@ pub struct Arguments {
     /// Let it start on another host without its data when its host is lost
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     failover_without_data: Option<bool>,
+    /// An IPv4 address of the site that follows it from host to host, or '${cluster.labels.KEY}'
+    #[arg(long)]
+    address: Option<String>,
     /// Memory limit of each replica, such as 64MiB
     #[arg(long, value_parser = parse::memory)]
     memory: Option<u64>,
@@ -208,6 +211,7 @@ impl Arguments {
         let mut settings = self.container.add_to(self.chart.add_to(self.settings.to_proto()?)?);
         settings.stop_after_ms = self.stop_after.map(parse::ms);
         settings.failover_without_data = self.failover_without_data;
+        settings.address.clone_from(&self.address);
         if let Some(policy) = &self.on_disconnect {
             settings.set_on_disconnect(manifest::on_disconnect(policy).map_err(|remedy| {
                 let message = format!("--on-disconnect {policy} is not a disconnect policy");

@@ -313,6 +313,7 @@ fn own_detail(job: &Value, current: &Value) -> String {
         Some(problem)
             if current["phase"] == "RUNNING"
                 && problem == &current["error"]
+                && problem["reason"] != model::ADDRESS
                 && !model::CHART_FLAWS.iter().any(|flaw| problem["reason"] == *flaw) =>
         {
             format!(

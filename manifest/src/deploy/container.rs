@@ -4,7 +4,7 @@ use api::v1;
 use std::collections::BTreeSet;
 
 /// Their names, for `unset` and for the list of given settings.
-pub(super) const SETTINGS: [&str; 14] = [
+pub(super) const SETTINGS: [&str; 15] = [
     "startup-probe",
     "readiness-probe",
     "liveness-probe",
@@ -19,6 +19,7 @@ pub(super) const SETTINGS: [&str; 14] = [
     "read-only",
     "stop-after",
     "failover-without-data",
+    "address",
 ];
 
 /// Removes a setting. `defaults` is the image, if the application follows it.
@@ -45,6 +46,7 @@ pub(super) fn unset(
         "read-only" => process.read_only_root = false,
         "stop-after" => process.stop_after_ms = 0,
         "failover-without-data" => process.failover_without_data = None,
+        "address" => process.address.clear(),
         _ => {}
     }
 }
@@ -94,6 +96,9 @@ pub(super) fn set(
     }
     if give("failover-without-data", settings.failover_without_data.is_some()) {
         process.failover_without_data = settings.failover_without_data;
+    }
+    if give("address", settings.address.is_some()) {
+        settings.address().clone_into(&mut process.address);
     }
     process.privileged |= give("privileged", settings.privileged);
     process.read_only_root |= give("read-only", settings.read_only_root);

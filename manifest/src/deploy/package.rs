@@ -312,6 +312,8 @@ fn with_free_version(
     let content = content.replace(", file_permissions: {}", "").replace(", secret_files: {}", "");
     let content = content.replace(", reservations: None", "");
     let content = content.replace(", failover_without_data: None", "");
+    // A published port has an `address` too.
+    let content = content.replace(", address: \"\", group: ", ", group: ");
     let content = content.replace(", networks: [], disabled: false", "");
     let content = content.replace(", cluster_only: false", "").replace(", shared: []", "");
     let content = content.replace(", host_loopback: false, host: false", "");

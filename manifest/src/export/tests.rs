@@ -108,7 +108,7 @@ fn valid(message: &str, mut json: Value) -> Value {
                 ["after", "namespace", "correct_drift", "chart", "migrations", "stop_after_ms"]
                     .into_iter()
                     .chain(of_groups)
-                    .chain(["reservations", "failover_without_data"])
+                    .chain(["reservations", "failover_without_data", "address"])
             {
                 json["process"][key] = Value::Null;
             }

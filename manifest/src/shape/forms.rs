@@ -355,7 +355,7 @@ fn task(message: &mut Message) -> Option<()> {
     for key in ["after", "namespace", "correct_drift", "chart", "migrations", "stop_after_ms"]
         .into_iter()
         .chain(of_groups)
-        .chain(["reservations", "failover_without_data"])
+        .chain(["reservations", "failover_without_data", "address"])
     {
         process.take(key)?;
     }

@@ -306,6 +306,7 @@ pub(super) fn application(application: &Application, field: &str, level: u32) ->
     application.serving.check(application.driver, &application.process, &format!("{field}."))?;
     application.process.check(application.driver, &format!("{field}."), level)?;
     crate::catalog::group::check_application(application, &format!("{field}."), level)?;
+    crate::catalog::lasting_address::check(application, &at("address"))?;
     crate::catalog::volume::check_contents(application, &at("volumes"))?;
     crate::catalog::chart::check(application, &format!("{field}."))?;
     crate::task::spec::check_migrations(application, field, level)?;

@@ -304,6 +304,12 @@ pub(super) fn check_overrides(
         if let Some(number) = changes.num_partitions {
             let field = format!("{at}.num_partitions");
             check::partitions(number, &field)?;
+            let is_scaled = |other: &&crate::Application| {
+                other.name == *name || other.process.sidecar_of.as_ref() == Some(name)
+            };
+            for scaled in applications.iter().filter(is_scaled) {
+                crate::catalog::lasting_address::check_replicas(scaled, number, &field)?;
+            }
             crate::catalog::group::check_replicas(application, number, field)?;
         }
         if let Some(limits) = changes.limits {

@@ -217,6 +217,7 @@ impl Decision<'_> {
         }
         crate::catalog::volume::check_shared(applications, field)?;
         crate::catalog::group::check_package(applications, field)?;
+        crate::catalog::lasting_address::check_package(applications, field)?;
         check_order(applications, field)
     }
 

@@ -22,6 +22,7 @@ impl Workload {
             && self.driver != DriverKind::Helm
             && self.serving.ports.values().all(Option::is_none)
             && self.process.network.iter().all(|network| network.addresses.is_empty())
+            && self.process.address.is_empty()
             && *self.process.restart == RestartPolicy::Always
             // An extra copy would lack its lead or its sidecars.
             && self.process.sidecar_of.is_none()

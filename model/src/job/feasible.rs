@@ -34,6 +34,8 @@ pub enum Obstacle {
     PrivilegeNotAllowed,
     /// The host's operator does not allow executables to run as root.
     RootNotAllowed,
+    /// The job has a lasting address, and the host's agent lacks the rights to add it.
+    NoAddresses,
     /// The host's operator does not allow a CDI device of the container.
     DeviceNotAllowed,
     /// The host has no specification of a CDI device of the container.
@@ -64,6 +66,8 @@ pub enum Obstacle {
     Cordoned,
     /// The host is unreachable.
     NotConnected,
+    /// A job of another deployment has the lasting address of this one.
+    AddressTaken,
     /// Another job has a port of this one, or none is left.
     PortTaken,
     /// Not enough CPU is free.
@@ -89,6 +93,8 @@ impl Obstacle {
             Self::PathNotOffered => "host path not offered",
             Self::PrivilegeNotAllowed => "capability, group or privileged mode not allowed",
             Self::RootNotAllowed => "root not allowed",
+            Self::NoAddresses => "agent does not run as root, which an address needs",
+            Self::AddressTaken => "address taken",
             Self::DeviceNotAllowed => "CDI device not allowed",
             Self::NoDevice => "CDI device not found",
             Self::DataElsewhere => "its data is on another host",
@@ -115,6 +121,15 @@ impl Obstacle {
             && let Some(missing) = state.label_obstacle_on(key, workload, host)
         {
             return format!("without {}", missing.labels());
+        }
+        if self == Self::AddressTaken
+            && let Some(address) = state.address_of(key, workload)
+            && let Some(rival) = state.address_rival(key, workload)
+        {
+            return format!(
+                "address {address} belongs to {}/{}",
+                rival.deployment, rival.application
+            );
         }
         if self == Self::AgentTooOld && workload.process.needs_separate_network() {
             let other =
@@ -180,6 +195,9 @@ pub(crate) fn can_start(
         return Err(Obstacle::Waits);
     }
     is_open(state, key, host, joins)?;
+    if state.address_rival(key, workload).is_some() {
+        return Err(Obstacle::AddressTaken);
+    }
     match ports::choose(state, (key, host), workload, (&PortNumbers::None, false)) {
         Some(_) => Ok(()),
         None => Err(Obstacle::PortTaken),
@@ -249,7 +267,9 @@ pub(crate) fn able(
     }) {
         return Err(Obstacle::NoInterpreter);
     }
+    let has_address = state.address_of(key, workload).is_some();
     if row.agent.feature_level < agent_level_for(state, &key.tenant, workload)
+        || has_address && row.agent.feature_level < 18
         || workload.would_be_root_on(state, row)
     {
         return Err(Obstacle::AgentTooOld);
@@ -257,6 +277,9 @@ pub(crate) fn able(
     offers(state, key, &workload.process, row)?;
     if !state.is_before(18) && workload.needs_root() && !row.has_grant(&crate::Grant::Root) {
         return Err(Obstacle::RootNotAllowed);
+    }
+    if has_address && !row.can_add_addresses() {
+        return Err(Obstacle::NoAddresses);
     }
     if workload.on_disconnect == OnDisconnect::Stop && !row.fenced {
         return Err(Obstacle::NotFenced);
@@ -317,36 +340,6 @@ fn offers(
     };
     let has_all = process.cdi_devices().all(|name| row.has_cdi_device(name) || has_it_here(name));
     has_all.then_some(()).ok_or(Obstacle::NoDevice)
-}
-
-/// The first of these applications that belongs on the job's cluster, and does not run there yet. Copies on hosts out
-/// of contact count as running.
-pub(crate) fn first_not_running<'a>(
-    state: &State,
-    key: &JobKey,
-    workload: &Workload,
-    mut applications: impl Iterator<Item = &'a Name>,
-) -> Option<&'a Name> {
-    let runs = |first: &Name| {
-        let part = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone(), first.clone());
-        let counts = state.index.job_counts.get(&part);
-        counts.is_some_and(|jobs| {
-            let active = jobs.rows - jobs.retired;
-            active > 0 && jobs.available() + jobs.unknown >= active
-        })
-    };
-    let is_here = |first: &Name| {
-        let rows = state
-            .deployment(&key.tenant, &key.deployment)
-            .zip(state.cluster(&key.tenant, &key.cluster));
-        rows.is_none_or(|(row, cluster)| {
-            let revision = workload.spec_revision;
-            let at = (key.tenant.clone(), key.deployment.clone(), revision, first.clone());
-            let lead = state.index.workloads.get(&at).map_or(first, |own| own.process.lead(first));
-            row.spec_at(revision).1.runs_on(lead, cluster)
-        })
-    };
-    applications.find(|first| !runs(first) && is_here(first))
 }
 
 /// Whether `host` may hold jobs of the job's cluster.

@@ -2,7 +2,7 @@
 
 use crate::{
     Deployment, Job, JobKey, MissingLabels, Name, State, TaskTarget, Workload, expected_workload,
-    job::feasible::first_not_running, task::database::named_databases,
+    task::database::named_databases,
 };
 use std::fmt;
 
@@ -132,4 +132,34 @@ pub(crate) fn waits_for_others(state: &State, key: &JobKey, job: &Job, next: &Wo
 pub(crate) fn waits_for_task(state: &State, key: &JobKey, job: &Job, workload: &Workload) -> bool {
     !job.placements.is_empty() && state.start_obstacle(key, workload).is_some()
         || job.has_had_host() && state.label_obstacle(key, workload).is_some()
+}
+
+/// The first of these applications that belongs on the job's cluster, and does not run there yet. Copies on hosts out
+/// of contact count as running.
+pub(crate) fn first_not_running<'a>(
+    state: &State,
+    key: &JobKey,
+    workload: &Workload,
+    mut applications: impl Iterator<Item = &'a Name>,
+) -> Option<&'a Name> {
+    let runs = |first: &Name| {
+        let part = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone(), first.clone());
+        let counts = state.index.job_counts.get(&part);
+        counts.is_some_and(|jobs| {
+            let active = jobs.rows - jobs.retired;
+            active > 0 && jobs.available() + jobs.unknown >= active
+        })
+    };
+    let is_here = |first: &Name| {
+        let rows = state
+            .deployment(&key.tenant, &key.deployment)
+            .zip(state.cluster(&key.tenant, &key.cluster));
+        rows.is_none_or(|(row, cluster)| {
+            let revision = workload.spec_revision;
+            let at = (key.tenant.clone(), key.deployment.clone(), revision, first.clone());
+            let lead = state.index.workloads.get(&at).map_or(first, |own| own.process.lead(first));
+            row.spec_at(revision).1.runs_on(lead, cluster)
+        })
+    };
+    applications.find(|first| !runs(first) && is_here(first))
 }

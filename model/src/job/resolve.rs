@@ -38,6 +38,7 @@ pub(crate) fn resolved(
         && !is_chart
         && !has_tasks
         && scheduled.workload.process.reservations.is_empty()
+        && scheduled.workload.process.address.is_empty()
         && scheduled.workload.process.depends_on.is_empty()
     {
         return scheduled.clone();
@@ -84,7 +85,7 @@ fn gets_all_labels(state: &State, key: &JobKey, workload: &Workload) -> bool {
         || state.may_use_any_label(&key.tenant, workload)
 }
 
-/// Fills the templates, and with the two flags the variables and the values of a chart. Below
+/// Fills the address and the templates, and with the two flags the variables and the values of a chart. Below
 /// level 15 there are no `values`, and a missing label is empty.
 fn fill_texts(
     state: &State,
@@ -116,6 +117,7 @@ fn fill_texts(
         }
     }
     let process = &mut workload.process.0;
+    process.address.0 = interpolate(&process.address, value_of);
     for (path, _) in process.file_options.iter().filter(|(_, file)| file.template) {
         if let Some(text) = process.files.get_mut(path) {
             *text = interpolate(text, value_of);

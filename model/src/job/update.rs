@@ -23,6 +23,9 @@ pub(crate) fn fits_in_place(
     if let Some(group) = Group::of(state, key, workload) {
         group.allows_update(&copy.host, usage_without(state, key, copy))?;
     }
+    if state.address_rival(key, workload).is_some() {
+        return Err(Obstacle::AddressTaken);
+    }
     let ports = (&*copy.scheduled.ports, false);
     if ports::choose(state, (key, &copy.host), workload, ports).is_none() {
         return Err(Obstacle::PortTaken);

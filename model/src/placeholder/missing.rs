@@ -1,5 +1,7 @@
 //! Finds the labels that placeholders need, and that a cluster or host lacks.
 
+mod address;
+
 use super::{
     KeptLabels, LabelOrigin, LabelSources, MissingSecret, Placeholder, secrets::site_secrets,
 };
@@ -122,7 +124,7 @@ struct LabelCheck<'a> {
 }
 
 impl<'a> LabelCheck<'a> {
-    /// `None` if the workload needs no label and no secret of its cluster.
+    /// `None` if the workload has no address, and needs no label and no secret of its cluster.
     fn new(
         state: &'a State,
         (tenant, cluster): (&'a Name, &Name),
@@ -131,7 +133,7 @@ impl<'a> LabelCheck<'a> {
     ) -> Option<Self> {
         let mut needed = state.placeholders(tenant, workload);
         needed.retain(|placeholder| placeholder.default.is_none());
-        if needed.is_empty() {
+        if needed.is_empty() && workload.process.address.is_empty() {
             site_secrets(workload.env.values()).next()?;
         }
         let cluster = state.cluster(tenant, cluster)?;
@@ -200,8 +202,8 @@ impl<'a> LabelCheck<'a> {
     /// The labels or the secret of the cluster, or else the labels of the first of `hosts` that lacks some. Without such hosts any
     /// will do, so all have to lack some.
     fn first(&self, hosts: impl FnOnce() -> Vec<&'a Name>, is_kept: bool) -> Option<MissingLabels> {
-        let secret = || self.lacking_secret().filter(|_| !is_kept);
-        self.lacking(None, is_kept).or_else(secret).or_else(|| {
+        let value = || self.lacking_secret().or_else(|| self.lacking_address());
+        self.lacking(None, is_kept).or_else(|| value().filter(|_| !is_kept)).or_else(|| {
             self.needed.iter().find(|placeholder| placeholder.is_of_host)?;
             let hosts = hosts();
             if !hosts.is_empty() {

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     Added, Cluster, DriverKind, JobKey, Name, Object, ObjectSpec, OnDisconnect, Process,
     ReplicaMode, Revision, ServiceSpec, Slot, State, Targets, Uid, Value, Workload,
-    expected_workload, job::feasible::first_not_running,
+    expected_workload, job::hold::first_not_running,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -372,6 +372,7 @@ fn migration_workload(application: &Workload, migration: &Migration) -> Workload
     process.stop_after_ms.0 = 0;
     (process.depends_on, process.restart) = Default::default();
     // The version that runs beside it has these.
+    process.address.clear();
     if let Some(network) = &mut *process.network {
         (network.aliases, network.addresses, network.publish) = Default::default();
     }

@@ -161,6 +161,7 @@ impl Task {
             ("sidecarOf", process.sidecar_of.is_some()),
             ("hostSelector", !process.host_selector.is_empty()),
             ("reservations", !process.reservations.is_empty()),
+            ("address", !process.address.is_empty()),
             ("network", process.network.is_some() && level < 18),
             ("dependsOn", !process.depends_on.is_empty()),
             ("restart", *process.restart != crate::RestartPolicy::Always),

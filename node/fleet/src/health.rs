@@ -127,7 +127,8 @@ impl<'a> FleetView<'a> {
         let error = copy.and_then(|copy| copy.current.as_ref()).and_then(|current| {
             current.error.as_deref().filter(|error| match error.reason.as_str() {
                 "STOPPED" | model::DEFERRED | model::DEFER_EXPIRED => false,
-                "DRIFT" | model::OTHER_IMAGE | model::NO_MIRROR | model::LOOPBACK => true,
+                reason if model::CHART_FLAWS.contains(&reason) => true,
+                model::LOOPBACK | model::ADDRESS => true,
                 "UNREADY" | "WAITING" => {
                     self.now.since_ms(job.progress_since) > UNREADY_MS
                         && !self.state.waits_for_download(key, job, self.now)

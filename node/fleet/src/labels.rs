@@ -64,7 +64,8 @@ impl Finding {
             all => format!("{kind}s {names} and {} more lack", all - PLACES_SHOWN),
         };
         let effect = if first.is_kept { "keeps what it had" } else { "waits" };
-        let key = first.keys.first().map_or("KEY", String::as_str);
+        // A remark may follow the key.
+        let key = first.keys.first().and_then(|key| key.split(' ').next()).unwrap_or("KEY");
         if let Some(secret) = &first.secret {
             let lack =
                 if places.len() == 1 { first.to_string() } else { format!("{subject} {labels}") };

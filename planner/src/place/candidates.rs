@@ -316,6 +316,7 @@ fn differs_within_class(obstacle: Obstacle) -> bool {
         | Obstacle::PortTaken
         | Obstacle::NoInterpreter
         | Obstacle::RootNotAllowed
+        | Obstacle::NoAddresses
         | Obstacle::DeviceNotAllowed
         | Obstacle::NoDevice
         | Obstacle::LabelMissing
@@ -338,6 +339,7 @@ fn differs_within_class(obstacle: Obstacle) -> bool {
         | Obstacle::DataInDoubt
         | Obstacle::Waits
         | Obstacle::NotFenced
+        | Obstacle::AddressTaken
         | Obstacle::Metered
         | Obstacle::WrongZone
         | Obstacle::NotConnected => false,

@@ -27,6 +27,7 @@ pub(super) fn add(application: &mut Application<'_>) {
     add_idle_probe(application);
     add_migrations(application);
     add_failover(application);
+    application.add_lasting_address();
     add_resources(application);
     add_limits(application);
     add_privileges(application);

@@ -144,6 +144,7 @@ pub(super) const SERVICE: Shape = Object(&[
             ("idleProbe", IDLE_PROBE),
             ("maxDefer", Kept(&Duration)),
             ("failoverWithoutData", Kept(&Bool)),
+            ("address", Text),
             ("migrations", List(&MIGRATION)),
             ("plainFiles", List(&Text)),
         ]),

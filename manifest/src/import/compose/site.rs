@@ -8,6 +8,7 @@ mod application;
 
 use super::{
     Options,
+    schema::EXTENSION,
     tree::{Content, Tree, word},
     variables::Filler,
 };
@@ -258,14 +259,20 @@ impl Filler<'_> {
     }
 
     pub(super) fn check_service(self, service: &mut Tree) {
+        // The address is the only key of the extension that takes such values.
+        let mut address = None;
+        service.each(EXTENSION, &mut |extension| address = extension.take("address"));
         self.check_keys(service, &SERVICE_KEYS);
+        if let Some(address) = address {
+            service.each(EXTENSION, &mut |extension| extension.insert("address", address.clone()));
+        }
         self.check_decrypted_service(service);
     }
 
     fn check_keys(self, tree: &mut Tree, allowed: &[&str]) {
         let Some(entries) = tree.map_mut() else { return };
         entries.retain(|key, value| {
-            key.starts_with("x-") && key != super::schema::EXTENSION
+            key.starts_with("x-") && key != EXTENSION
                 || allowed.contains(&key.as_str())
                 || !self.reject_site_values(value)
         });

@@ -31,6 +31,7 @@ fn verb(cause: ProblemCause<'_>) -> String {
         ("UPDATE_HELD", _) => "has no room for its update",
         ("NO_SECRET", _) => "lacks a secret",
         ("IMAGE", _) => "cannot pull its image",
+        (model::ADDRESS, _) => "is not sure to answer at its address",
         (model::NO_MIRROR, _) => "does not use the mirror",
         (model::OTHER_IMAGE, _) => "runs another image than its package has",
         ("DOWNLOAD_STALLED", _) => "gets no data for its download",

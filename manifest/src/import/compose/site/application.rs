@@ -1,9 +1,10 @@
-//! The variables and arguments of an application that have values for each site.
+//! The variables, the arguments and the address of an application that have values for each site.
 
 use super::Piece;
 use crate::{
     import::compose::{
         passwords,
+        schema::EXTENSION,
         secrets::escaped,
         translate::{Application, fingerprint},
         tree::{Tree, word},
@@ -68,6 +69,27 @@ impl Application<'_> {
             _ => json!({ "join": { "parts": parts } }),
         };
         self.origins.push((child(".env", name), at.place()));
+    }
+
+    /// An empty text sets no address, as with a variable that is not set.
+    pub(in crate::import::compose) fn add_lasting_address(&mut self) {
+        let (options, service) = (self.context.options, self.service);
+        let (at, mut address) = (service.get(EXTENSION).get("address"), String::new());
+        for piece in options.pieces(at.text()) {
+            match piece {
+                Piece::Text(text) => address.push_str(&text),
+                Piece::Label { placeholder, .. } => {
+                    address = format!("{address}${{{placeholder}}}")
+                }
+                Piece::Secret { variable, .. } => {
+                    options.reject_site_value(self.report, at, variable);
+                }
+            }
+        }
+        if !address.is_empty() {
+            self.manifest["address"] = address.into();
+            self.origins.push((".address".to_owned(), at.place()));
+        }
     }
 
     /// A program and its arguments. A host fills only arguments, so these begin at the first word with a password or with a

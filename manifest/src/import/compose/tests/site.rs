@@ -47,6 +47,17 @@ fn a_label_wins_over_the_shell_and_all_defaults_and_other_texts_stay() {
 }
 
 #[test]
+fn only_the_address_of_the_extension_takes_a_label() {
+    let with = |keys: &str| Files::web(&format!("x-muster: {{{keys}}}"));
+    assert_eq!(web(&with("address: '${SHOP}'"))["address"], NUMBER);
+    assert_eq!(web(&with("address: 192.168.1.50"))["address"], "192.168.1.50");
+    assert_eq!(web(&with("address: '${UNSET:-}'")).get("address"), None);
+    for keys in ["address: '${URL}'", "plainFiles: ['${SHOP}']"] {
+        assert!(with(keys).with(&sites()).is_err(), "{keys}");
+    }
+}
+
+#[test]
 fn arguments_get_labels_through_variables_and_are_split_as_under_docker() {
     let files = Files::web("entrypoint: [run, -v, '--id=$FLAGS', x], command: serve $FLAGS");
     let translation = files.with(&with_text("FLAGS", "-n ${cluster.labels.name:-a b}")).unwrap();
