@@ -26,6 +26,7 @@ mod restarts;
 mod restores;
 mod routes;
 mod site_secrets;
+mod site_services;
 mod steps;
 mod stop_after;
 mod task_runs;

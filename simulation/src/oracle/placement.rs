@@ -3,7 +3,7 @@
 
 use super::OracleResult;
 use model::{
-    Contact, HostState, JobKey, Key, Name, OnDisconnect, Placement, Row, RowChange, State,
+    Contact, HostState, JobKey, Key, Name, OnDisconnect, Placement, Row, RowChange, State, Workload,
 };
 
 /// Checks every job that got a host.
@@ -47,9 +47,20 @@ fn one(state: &State, key: &JobKey, host: &Name) -> OracleResult {
         (workload.zones.is_empty() || zone, "it is in another zone"),
         (workload.on_disconnect != OnDisconnect::Stop || row.fenced, "it cannot contain it"),
         (job.active, "the job is not to run"),
+        (!is_address_taken(state, key, workload), "another deployment has its address"),
     ];
     match rules.into_iter().find(|(holds, _)| !holds) {
         Some((_, why)) => Err(why.to_owned()),
         None => Ok(()),
     }
+}
+
+fn is_address_taken(state: &State, key: &JobKey, workload: &Workload) -> bool {
+    let Some(address) = state.address_of(key, workload) else { return false };
+    state.jobs_in(&key.tenant, &key.cluster).any(|(other, job)| {
+        other.deployment != key.deployment
+            && job.active
+            && job.placements.iter().any(|copy| copy.scheduled.active)
+            && state.address_of(other, &job.workload).as_ref() == Some(&address)
+    })
 }

@@ -45,6 +45,7 @@ const LATER_FEATURES: &[(Feature, u64)] = &[
     (super::site_secrets::FEATURE, 2),
     (super::backups::FEATURE, 6),
     (super::pins::FEATURE, 2),
+    (super::site_services::FEATURE, 1),
 ];
 
 /// The random stream that chooses the seeds.

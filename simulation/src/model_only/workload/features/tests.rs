@@ -50,6 +50,15 @@ const SIGNS: &[Sign] = &[
     ("site secrets", "one is rotated for a deployment", |_, state| {
         state.deployments.iter().any(|(_, row)| row.spec.restarts_of.contains_key("*/*"))
     }),
+    ("site services", "a job with an address gets a host", |_, state| {
+        let mut placed = state.jobs.iter().filter(|(_, job)| !job.placements.is_empty());
+        placed.any(|(key, job)| state.address_of(key, &job.workload).is_some())
+    }),
+    ("site services", "a member of a shared network gets a host", |_, state| {
+        let placed = state.jobs.iter().filter(|(_, job)| !job.placements.is_empty());
+        let mut networks = placed.flat_map(|(_, job)| job.workload.process.network.iter());
+        networks.any(|network| !network.shared.is_empty())
+    }),
     ("Git sources", "a commit is applied", |_, state| {
         state.syncs.iter().any(|(_, row)| row.applied.is_some())
     }),
