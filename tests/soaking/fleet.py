@@ -9,7 +9,7 @@ from .cli import Operator
 from .intent import SITES
 from .machine import Machine, shell
 from .servers import ADDRESS, Receiver, Repository
-from .stack import SCRIPTS, SOLO
+from .stack import ADDRESSES, SCRIPTS, SOLO
 from .waiting import until
 
 NODES = ("n1", "n2", "n3")
@@ -82,7 +82,7 @@ class Fleet:
         until(self.absent_nodes)
         self._push_images()
         for site, members in SITES.items():
-            ann.must(f"cluster create {site} --members {','.join(members)} --label kind=shop --label name={site} --label tag=l0")
+            ann.must(f"cluster create {site} --members {','.join(members)} --label kind=shop --label name={site} --label tag=l0 --label pos={ADDRESSES[site]}")
         ann.must("secret set key value=s0")
         ann.must("secret set backup password=long-enough")
         ann.must(f"secret set pager url={Receiver.URL}")

@@ -16,6 +16,7 @@ from .intent import SITES, Intent
 from .machine import Machine
 from .rules import Report, Sight
 from .site import Site
+from .stack import ADDRESSES
 from .waiting import Stuck, Watchdog, eventually, say
 
 LAST_REPORT = LOST_AFTER + 10
@@ -29,7 +30,7 @@ class Judge:
     def __init__(self, fleet: Fleet, intent: Intent) -> None:
         self.fleet = fleet
         self.intent = intent
-        self.sites = {name: Site(fleet.members(name)) for name in SITES}
+        self.sites = {name: Site(fleet.members(name), ADDRESSES[name]) for name in SITES}
         self.watchdog = Watchdog()
         self.counts = Counter({"steps": 0, "rounds": 0, "checks": 0, "violations": 0, "without verdict": 0})
         self.tasks: dict[str, set[str]] = {}

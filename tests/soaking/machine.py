@@ -128,6 +128,11 @@ class Machine:
     def is_on(self) -> bool:
         return self._box is not None
 
+    def has_address(self, address: str) -> bool:
+        if box := self._box:
+            return f"-- {address}\n" in Process(Path(f"/proc/{box.pid}")).read("net/fib_trie")
+        return False
+
     def in_network(self, line: str) -> None:
         assert self._box
         shell(f"nsenter --target {self._box.pid} --net {line}")

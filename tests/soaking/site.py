@@ -14,6 +14,9 @@ from .stack import PORTS
 @dataclass
 class Site:
     hosts: list[Machine]
+    address: str
+    without_address: set[int] = field(default_factory=set)
+    """The versions that the last release has deployed. Only these may be reached at the address of a host."""
     acknowledged: set[int] = field(default_factory=set)
     """These numbers must be on one of the site's disks."""
     required: set[int] = field(default_factory=set)
@@ -25,19 +28,28 @@ class Site:
     versions_seen: set[int] = field(default_factory=set)
     has_run_twice: bool = False
 
+    def _has_address(self) -> bool:
+        return any(host.has_address(self.address) for host in self.hosts)
+
+    def _addresses(self) -> list[str]:
+        # A call of an address that no host has would take seconds to fail.
+        if self._has_address():
+            return [self.address]
+        return [host.address for host in self.hosts if host.is_on()] if self.without_address else []
+
     def get(self, path: str) -> str:
-        for host, port in itertools.product(self.hosts, PORTS):
-            if host.is_on():
-                with suppress(OSError, HTTPException), closing(HTTPConnection(host.address, port, timeout=4)) as http:
-                    http.request("GET", f"/cgi-bin/{path}")
-                    return http.getresponse().read().decode(errors="replace").strip()
+        for address, port in itertools.product(self._addresses(), PORTS):
+            with suppress(OSError, HTTPException), closing(HTTPConnection(address, port, timeout=4)) as http:
+                http.request("GET", f"/cgi-bin/{path}")
+                return http.getresponse().read().decode(errors="replace").strip()
         return ""
 
     def page(self) -> Page | None:
         match self.get("page").split(" "):
             case "page", version, shipped, secret, label, run:
                 self.versions_seen.add(int(version))
-                return Page(int(version), shipped, secret, label, run)
+                if int(version) in self.without_address or self._has_address():
+                    return Page(int(version), shipped, secret, label, run)
         return None
 
     def numbers(self) -> str:

@@ -70,19 +70,24 @@ class Soak:
 
     def next_stack(self, edits: str, flaw: str) -> Stack:
         """Each edit, as in `store+port`, switches one feature of the newest version."""
-        ignored = {"none"}
+        ignored, version = {"none"}, self.stack.version + 1
         if not self.fleet.is_upgraded():
             # The CLI of the last release cannot consent to the removal of a service.
             ignored |= {"store", "front", "extra", "setup"}
             flaw = "store" if flaw == "setup" else flaw
-        self.stack = Stack(self.stack.version + 1, self.stack.edits ^ (frozenset(edits.split("+")) - ignored), flaw)
+            for site in self.sites.values():
+                site.without_address.add(version)
+        self.stack = Stack(version, self.stack.edits ^ (frozenset(edits.split("+")) - ignored), flaw, has_address=self.fleet.is_upgraded())
         self.intent.stacks[self.stack.version] = self.stack
         return self.stack
 
     def deploy_line(self, stack: Stack, *, is_first: bool = False) -> str:
         # The CLI of the last release has no --allow-removal.
         line = f"deploy {stack.write(Path('versions', str(stack.version)))} --yes"
-        return line + " --selector kind=shop --var LABEL=${cluster.labels.tag} --var-secret SECRET=key/value" * is_first
+        line += " --selector kind=shop --var LABEL=${cluster.labels.tag} --var-secret SECRET=key/value" * is_first
+        # Variables are kept, but a rollback may have returned to a version without this one.
+        lacks_variable = is_first or not all(earlier.has_address for earlier in self.intent.stacks.values())
+        return line + " --var POS=${cluster.labels.pos}" * (stack.has_address and lacks_variable)
 
     def deploy(self, stack: Stack, wait: str, *, is_first: bool = False) -> Answer:
         answer = self.change(self.deploy_line(stack, is_first=is_first), wait, lambda fate: self.intent.deploy(fate, stack.version))

@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+ADDRESSES = {"a": "10.9.0.201", "b": "10.9.0.202", "c": "10.9.0.203"}
+"""The lasting address of each site's web server."""
 PORTS = (8080, 8081)
 EDITS = "none|none|none|none|image|store|front|extra|setup|workers|port"
 FLAWS = "crash|sick|typo|store|setup"
@@ -56,6 +58,7 @@ class Stack:
     version: int = 0
     edits: frozenset[str] = frozenset()
     flaw: str = "good"
+    has_address: bool = True
 
     def _service(self, name: str, role: str, **variables: object) -> dict[str, Any]:
         flaws = {self.flaw: "crash"} if self.flaw in ("store", "setup") else {"web": self.flaw}
@@ -84,6 +87,8 @@ class Stack:
             web["command"] = ["/missing"]
         if "idle" in self.edits:
             web["x-muster"] = {"idleProbe": {"exec": {"command": ["/bin/test", "!", "-e", "/tmp/sale"]}, "periodSeconds": 1}, "maxDefer": "30s"}
+        if self.has_address:
+            web.setdefault("x-muster", {})["address"] = "${POS}"
         if "extra" in self.edits:
             services["extra"] = self._service("extra", "worker")
         if "setup" in self.edits or self.flaw == "setup":

@@ -197,7 +197,7 @@ def commit(soak: Soak, edits: str, flaw: str, wait: str) -> None:
     """Deploys through a Git source, which manages the same deployment as the other steps."""
     repository, intent, stack = soak.fleet.repository, soak.intent, soak.next_stack(edits, flaw)
     stack.write(repository.folder / "shop")
-    variables = {"LABEL": "${cluster.labels.tag}", "SECRET": {"secret": {"name": "key", "key": "value"}}}
+    variables = {"LABEL": "${cluster.labels.tag}", "POS": "${cluster.labels.pos}", "SECRET": {"secret": {"name": "key", "key": "value"}}}
     compose = {"path": "../shop/compose.yaml", "variables": variables}
     spec = {"targets": {"selector": {"kind": "shop"}}, "strategy": STRATEGIES[soak.strategy], "compose": compose}
     (repository.folder / "stores").mkdir(exist_ok=True)
