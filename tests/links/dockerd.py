@@ -53,12 +53,18 @@ def dockerd():
                 folder.rmdir()
 
 
-def add_image(name, source=None):
-    """Gives Docker and muster an image of `examples/compose/images.sh`, or from a `source` of skopeo, as NAME:debian."""
+def push_image(name, source=None):
+    """Gives muster an image of `examples/compose/images.sh`, or from a `source` of skopeo, as NAME:debian. Returns the command without its target."""
     muster("role", "bind", "ci", "operator", "--tenant", "acme")
     login = "ci:" + muster("token", "create", "--kind", "api", "--name", "ci").strip()
     copy = ["skopeo", "copy", "--insecure-policy", source or f"oci:{os.path.join(IMAGES, name)}"]
     run(*copy, f"docker://{REGISTRY}/acme/{name}:debian", "--dest-tls-verify=false", "--dest-creds", login)
+    return copy
+
+
+def add_image(name, source=None):
+    """Gives Docker the image too."""
+    copy = push_image(name, source)
     Path("image.tar").unlink(missing_ok=True)
     run(*copy, f"docker-archive:image.tar:{name}:debian")
     run("docker", "load", "--input", "image.tar")

@@ -12,9 +12,10 @@ import tarfile
 import time
 from pathlib import Path
 
-from world import MUSTER, background, begin, done, finish, image, inside, is_in_contact, muster, shell, start_node, until, world
+from lan import NODE, add_lan, join_all, kill, start_agent
+from world import background, begin, done, finish, image, inside, muster, shell, start_node, until, world
 
-NODE, HOSTS, LARGE = "10.0.0.1", {"h1": "192.168.7.11", "h2": "192.168.7.12", "h3": "192.168.7.13"}, 8_000_000
+HOSTS, LARGE = {"h1": "192.168.7.11", "h2": "192.168.7.12", "h3": "192.168.7.13"}, 8_000_000
 ROUTE = "apiVersion: muster/v1\nkind: Route\nmetadata: {name: shop}\nspec: {deployment: shop}\n"
 PROXY = """pid nginx.pid; error_log stderr; daemon off; user root; events {}
 http { client_body_temp_path t1; proxy_temp_path t2; fastcgi_temp_path t3; uwsgi_temp_path t4; scgi_temp_path t5;
@@ -60,10 +61,6 @@ def push(tag, model):
     return str(archive)
 
 
-def start_agent(host, *flags):
-    background(host, [MUSTER, "agent", "run", "--data", os.path.abspath(host), "--host", host, "--server", f"{NODE}:7400", *flags], host)
-
-
 def uplink_bytes():
     return json.loads(subprocess.check_output(["ip", "-json", "-statistics", "link", "show", "to-site"]))[0]["stats64"]["tx"]["bytes"]
 
@@ -87,21 +84,10 @@ def answer():
     return subprocess.run([*inside("h1"), "curl", "-sf", "-m", "10", "http://127.0.0.1"], capture_output=True, text=True, check=False).stdout
 
 
-def kill(host, pattern):
-    for pid in subprocess.check_output(["ip", "netns", "pids", host], text=True).split():
-        shell(f"! grep -aq '{pattern}' /proc/{pid}/cmdline 2>/dev/null || kill -KILL {pid} || true")
-
-
 with world():
     start_node(1, NODE)
-    shell("ip link add lan type bridge; ip link add to-site type veth peer name router; ip link set router master lan up; ip link set lan up")
-    shell("ip address add 192.168.7.1/24 dev to-site; ip link set to-site up; echo 1 >/proc/sys/net/ipv4/conf/lan/arp_ignore")
-    for host, address in HOSTS.items():
-        shell(f"ip netns add {host}; ip link add {host} type veth peer name eth0 netns {host}; ip link set {host} master lan up")
-        shell(f"ip -n {host} link set lo up; ip -n {host} link set eth0 up; ip -n {host} address add {address}/24 dev eth0")
-        shell(f"ip -n {host} route add {NODE} via 192.168.7.1")
-        start_agent(host, "--join", muster("token", "create", "--kind", "agent").strip())
-    until("all hosts are in contact", 180, lambda: all(map(is_in_contact, HOSTS)))
+    add_lan(HOSTS)
+    join_all(HOSTS)
     muster("cluster", "create", "north", "--members", ",".join(HOSTS), "--peers")
     until("the hosts hear each other", 60, lambda: all(Path(f"{host}.log").read_text().count("a peer answers") >= 2 for host in HOSTS))
     muster("role", "bind", "ci", "operator", "--tenant", "acme")

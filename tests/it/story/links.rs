@@ -21,13 +21,18 @@ pub(super) fn run(story: &'static str, file: &str, programs: &[&str]) {
     browser::run(script, &mut Steps::begin(story));
 }
 
+/// Whether the images of `examples/compose` are built.
+pub(super) fn has_compose_images() -> bool {
+    let images = env::var_os("MUSTER_COMPOSE_IMAGES").unwrap_or_default();
+    Path::new(&images).join("postgres").is_dir()
+}
+
 /// Runs a script that starts a Docker daemon of its own.
 pub(super) fn run_beside_docker(story: &'static str, file: &str) {
-    let images = env::var_os("MUSTER_COMPOSE_IMAGES").unwrap_or_default();
     // Debian's is version 1, which names containers differently.
     let version = Command::new("docker-compose").args(["version", "--short"]).output();
-    let has_parts = Path::new(&images).join("postgres").is_dir()
-        && version.is_ok_and(|version| !version.stdout.starts_with(b"1."));
+    let has_parts =
+        has_compose_images() && version.is_ok_and(|version| !version.stdout.starts_with(b"1."));
     if prerequisites::require(has_parts, "run `tests/parts/install --long`, for Docker Compose") {
         run(story, file, &["dockerd", "docker", "skopeo"]);
     }
