@@ -11,7 +11,8 @@ use std::{collections::BTreeMap, env, error::Error, fmt::Write as _, fs, path::P
 type Failure = Box<dyn Error>;
 
 /// Messages with secrets: their `Debug` is written by hand and hides them.
-const SECRETIVE: [&str; 13] = [
+const SECRETIVE: [&str; 14] = [
+    "muster.v1.MachineOrders",
     "muster.v1.ComposeFiles",
     "muster.v1.FileDiff",
     "muster.v1.DeployRequest",

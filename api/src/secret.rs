@@ -92,6 +92,12 @@ impl fmt::Debug for v1::HostSecret {
     }
 }
 
+impl fmt::Debug for v1::MachineOrders {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MachineOrders").field("run", &self.run).finish_non_exhaustive()
+    }
+}
+
 impl fmt::Debug for v1::PreviousSecretValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PreviousSecretValue").field("key", &self.key).finish_non_exhaustive()
@@ -115,8 +121,9 @@ mod tests {
         let project = v1::ComposeProject { variables, ..Default::default() };
         let source = Some(v1::deploy_request::Source::Compose(project.clone()));
         let deploy = v1::DeployRequest { source, data: "hush".into(), ..Default::default() };
+        let machine = v1::MachineOrders { network_key: "hush".into(), ..Default::default() };
         let text = format!(
-            "{join:?} {token:?} {enrol:?} {payload:?} {set:?} {told:?} {deploy:?} {project:?}"
+            "{machine:?} {join:?} {token:?} {enrol:?} {payload:?} {set:?} {told:?} {deploy:?} {project:?}"
         );
         assert!(!text.contains("hush"), "{text}");
         assert!(!text.contains("104, 117"), "{text}");

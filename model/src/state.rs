@@ -56,7 +56,8 @@ pub struct Globals {
     pub typed_since: Added<1576, Revision>,
     /// The revision since which changed labels are pinned. A job of an earlier spec may run with values that are unknown.
     pub pinned_since: Added<1614, Revision>,
-    /// The revision since which executables are unprivileged. A task that was created earlier asks for root.
+    /// The revision of level 18, since which executables are unprivileged. A task that was created earlier asks for
+    /// root, and a job of an earlier spec gets no names in its variables.
     pub unprivileged_since: Added<1827, Revision>,
     /// The programs that hosts get from the install script and by upgrades.
     pub host_programs: Added<1525, Option<Box<crate::HostPrograms>>>,

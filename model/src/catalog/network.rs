@@ -91,7 +91,17 @@ impl Process {
 
     /// Whether a route can lead to a port of its application.
     pub fn is_routable(&self, port: &Name) -> bool {
-        self.protocol(port) == Protocol::Tcp
+        self.protocol(port) == Protocol::Tcp && !self.is_members_port(port)
+    }
+
+    /// Whether it is in a shared network.
+    pub fn shares_network(&self) -> bool {
+        self.network.as_ref().is_some_and(|network| !network.shared.is_empty())
+    }
+
+    /// Whether a port of a copy is [`MEMBERS_PORT`], which no spec declares.
+    pub fn is_members_port(&self, port: &Name) -> bool {
+        port.as_str() == MEMBERS_PORT && self.shares_network()
     }
 
     /// The address of the host on which a port is published, if it is a single one.
@@ -101,7 +111,8 @@ impl Process {
 
     /// Whether one of its ports accepts only the hosts of its cluster.
     pub fn has_cluster_ports(&self) -> bool {
-        self.network.iter().flat_map(|own| own.publish.values()).any(|port| *port.cluster_only)
+        let mut published = self.network.iter().flat_map(|network| network.publish.values());
+        self.shares_network() || published.any(|port| *port.cluster_only)
     }
 
     /// Whether 127.0.0.1 leads to the programs of its host.
@@ -127,6 +138,13 @@ impl Process {
 }
 
 impl Workload {
+    /// Whether others can reach it, so that its application has a name in the cluster.
+    pub fn has_name(&self) -> bool {
+        !self.serving.ports.is_empty()
+            || self.process.shares_network()
+            || self.driver == DriverKind::Container && self.process.network.is_none()
+    }
+
     /// Settles the network of a task. One that `is_earlier` than level 18 keeps the host's by default.
     pub(crate) fn choose_task_network(&mut self, is_earlier: bool) {
         let is_private_by_default = self.driver == DriverKind::Container && !is_earlier;
@@ -151,10 +169,21 @@ impl Network {
             let message = "an internal container cannot share the host's loopback".to_owned();
             return Err(invalid("host_loopback", message));
         }
+        if *self.disabled && !self.shared.is_empty() {
+            let message = "a container without a network is in no shared one".to_owned();
+            return Err(invalid("shared", message));
+        }
+        if !self.shared.is_empty() && serving.ports.keys().any(|name| name.as_str() == MEMBERS_PORT)
+        {
+            let message =
+                format!("shared networks use the port {MEMBERS_PORT}: choose another name");
+            return Err(Code::ProcessInvalid.reject(message).at(format!("{at}ports")));
+        }
         for (part, number) in [
             ("aliases", self.aliases.len()),
             ("addresses", self.addresses.len()),
             ("networks", self.networks.len()),
+            ("shared", self.shared.len()),
         ] {
             if number > NETWORK_NAMES_MAX {
                 let field = format!("{at}network.{part}");
@@ -164,9 +193,11 @@ impl Network {
         if let Some(alias) = self.aliases.iter().find(|alias| !is_host_name(alias)) {
             return Err(invalid("aliases", format!("{} is not a host name", check::shown(alias))));
         }
-        if let Some(name) = self.networks.iter().find(|name| !is_host_name(name)) {
-            let rule = "is not a name of letters, digits, `.`, `_` and `-`";
-            return Err(invalid("networks", format!("{} {rule}", check::shown(name))));
+        for (part, names) in [("networks", &*self.networks), ("shared", &*self.shared)] {
+            if let Some(name) = names.iter().find(|name| !is_host_name(name)) {
+                let rule = "is not a name of letters, digits, `.`, `_` and `-`";
+                return Err(invalid(part, format!("{} {rule}", check::shown(name))));
+            }
         }
         let subnet = Some(("subnet", &self.subnet)).filter(|(_, text)| !text.is_empty());
         let addresses = self.addresses.iter().map(|text| ("addresses", text));

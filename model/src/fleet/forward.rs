@@ -4,8 +4,8 @@
 //! of a forward without a command, and a client cannot get a connection of which the log has no record.
 
 use crate::{
-    Caller, Contact, Job, JobKey, Name, Obstacle, Phase, Placement, Protocol, Rejection, Revision,
-    State, Timestamp, limits::TEXT_MAX_BYTES, rejection::Code, state::index::in_contact,
+    Caller, Contact, Job, JobKey, Name, Obstacle, Phase, Placement, Rejection, Revision, State,
+    Timestamp, limits::TEXT_MAX_BYTES, rejection::Code, state::index::in_contact,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, net::Ipv6Addr};
@@ -285,12 +285,10 @@ fn runs(state: &State, copy: &Placement) -> bool {
 fn declared(copy: &Placement) -> impl Iterator<Item = (&Name, u16, u16)> {
     let process = &copy.scheduled.workload.process;
     let all = copy.scheduled.ports.as_deref().into_iter().flatten();
-    all.filter(move |(name, _)| process.protocol(name) == Protocol::Tcp).map(
-        move |(name, number)| {
-            let target = process.published(name).map(|port| port.target);
-            (name, target.filter(|target| *target != 0).unwrap_or(*number), *number)
-        },
-    )
+    all.filter(move |(name, _)| process.is_routable(name)).map(move |(name, number)| {
+        let target = process.published(name).map(|port| port.target);
+        (name, target.filter(|target| *target != 0).unwrap_or(*number), *number)
+    })
 }
 
 /// The number at which a copy's program listens for a port. In a private network all numbers are the container's own.

@@ -97,13 +97,16 @@ impl Site {
 
 impl Proxy {
     /// The variables of jobs, in both spellings that programs read.
-    pub(crate) fn variables(&self) -> Vec<(String, String)> {
+    pub(crate) fn variables(&self, uses_names: bool) -> Vec<(String, String)> {
         if self.http.is_empty() && self.https.is_empty() {
             return Vec::new();
         }
         // Health probes of images call the job itself.
-        let direct =
+        let mut direct =
             format!("localhost,127.0.0.1,::1,{}", self.no_proxy).trim_end_matches(',').to_owned();
+        if uses_names {
+            direct.push_str(",.internal");
+        }
         let all = [("HTTP_PROXY", &self.http), ("HTTPS_PROXY", &self.https), ("NO_PROXY", &direct)];
         let set = all.into_iter().filter(|(_, value)| !value.is_empty());
         set.flat_map(|(name, value)| {

@@ -1,7 +1,8 @@
 //! Chooses the numbers of a copy's ports on its host.
 
 use crate::{
-    FreedPort, Host, JobKey, Name, PortNumbers, Process, Protocol, ScheduledState, State, Workload,
+    FreedPort, Host, JobKey, MEMBERS_PORT, Name, PortNumbers, Process, Protocol, ScheduledState,
+    State, Workload,
     limits::{PORT_FROM, PORT_TO},
 };
 use std::{
@@ -49,7 +50,8 @@ pub(crate) fn choose(
     (before, move_on): (&PortNumbers, bool),
 ) -> Option<PortNumbers> {
     let wanted = &workload.serving.ports;
-    if wanted.is_empty() {
+    let members = workload.process.shares_network().then(|| Name::new(MEMBERS_PORT).ok()).flatten();
+    if wanted.is_empty() && members.is_none() {
         return Some(None);
     }
     let row = state.host(&key.tenant, host)?;
@@ -75,7 +77,8 @@ pub(crate) fn choose(
         taken.insert(number);
         chosen.insert(name.clone(), number);
     }
-    for name in wanted.iter().filter(|(_, number)| number.is_none()).map(|(name, _)| name) {
+    let automatic = wanted.iter().filter(|(_, number)| number.is_none()).map(|(name, _)| name);
+    for name in automatic.chain(&members) {
         let had = before.as_deref().and_then(|before| before.get(name)).copied();
         let is_own = |port: &&FreedPort| port.job == *key && port.name == *name;
         let routed = row.freed_ports.iter().filter(|port| !is_own(port));

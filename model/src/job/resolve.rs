@@ -29,7 +29,7 @@ pub(crate) fn resolved(
     // The variables of a chart are its values.
     let proxies = site
         .filter(|_| scheduled.workload.driver != DriverKind::Helm)
-        .map(|site| site.proxy.variables())
+        .map(|site| site.proxy.variables(state.uses_names(&scheduled.workload)))
         .unwrap_or_default();
     if ports.is_none()
         && proxies.is_empty()
@@ -145,7 +145,9 @@ fn comes_to_host(state: &State, key: &JobKey, application: &Name) -> bool {
 fn fill_ports(workload: &mut Workload, numbers: &BTreeMap<Name, u16>) {
     for (name, number) in numbers {
         // The program of a port with a target knows that number.
-        if workload.process.published(name).is_none_or(|port| port.target == 0) {
+        if workload.process.published(name).is_none_or(|port| port.target == 0)
+            && !workload.process.is_members_port(name)
+        {
             let number = Value::Literal(number.to_string());
             workload.env.entry(port_variable(name)).or_insert(number);
         }

@@ -261,3 +261,6 @@ impl RoutingTable {
         self.applications.keys().filter_map(line).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,9 +1,9 @@
-//! The routing table of a cluster: its routes, and the addresses of all copies with ports.
+//! The routing table of a cluster: its routes, and the addresses of all copies that others can reach.
 
 use super::{Access, Route, is_host_name};
 use crate::{
-    Contact, Host, HostState, Job, JobKey, Name, OnDisconnect, Phase, Placement, ReplicaMode,
-    State, limits::ROUTED_PORTS_MAX,
+    Contact, Host, HostState, Job, JobKey, Name, OnDisconnect, Phase, Placement, Protocol,
+    ReplicaMode, RestoreStep, State, Workload, limits::ROUTED_PORTS_MAX,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
@@ -91,14 +91,50 @@ fn is_ready(copy: &Placement) -> bool {
         })
 }
 
+/// Whether a copy has given way to a later one. Its host may not know that, and still call it ready.
+fn is_superseded(job: &Job, copy: &Placement) -> bool {
+    let later = job.placements.iter().skip_while(|other| other.assignment != copy.assignment);
+    let mut reports =
+        later.filter(|other| other.host != copy.host).filter_map(|other| other.current.as_ref());
+    !is_ready(copy) && reports.any(|current| current.phase >= Phase::Starting)
+}
+
+fn access_of(job: &Job, copy: &Placement) -> Access {
+    let process = &copy.scheduled.workload.process;
+    let mut access = Access {
+        host_network: process.network.is_none(),
+        superseded: is_superseded(job, copy),
+        ..Access::default()
+    };
+    if let Some(network) = process.network.as_ref().filter(|_| process.shares_network()) {
+        access.shared.clone_from(&network.shared.0);
+        access.aliases = network.aliases.iter().map(|alias| alias.to_ascii_lowercase()).collect();
+    }
+    for (name, &number) in copy.scheduled.ports.as_deref().into_iter().flatten() {
+        let target = process.published(name).map(|port| port.target);
+        let target = target.filter(|target| *target != 0).unwrap_or(number);
+        let is_bound = process.bound_address(name).is_some();
+        if process.is_members_port(name) {
+            access.members_port = number;
+        } else if process.protocol(name) == Protocol::Tcp {
+            access.targets.extend((target != number).then(|| (name.clone(), target)));
+            access.bound.extend(is_bound.then(|| name.clone()));
+        } else if !is_bound {
+            access.udp.insert(target, number);
+        }
+    }
+    access
+}
+
 /// Whether a change of a job can change the table of its cluster.
 pub fn changes_endpoints(before: Option<&Job>, after: Option<&Job>) -> bool {
     let facts = |job: Option<&Job>| -> Vec<_> {
         let Some(job) = job else { return Vec::new() };
-        let facts = job.placements.iter().filter_map(|copy| {
-            let (ports, workload) = (copy.scheduled.ports.0.clone()?, &copy.scheduled.workload);
-            let state = (is_ready(copy), copy.may_defer_stop());
-            Some((copy.host.clone(), ports, state, workload.spec_revision))
+        let named = job.placements.iter().filter(|copy| copy.scheduled.workload.has_name());
+        let facts = named.map(|copy| {
+            let (ports, workload) = (copy.scheduled.ports.0.clone(), &copy.scheduled.workload);
+            let state = (is_ready(copy), copy.may_defer_stop(), is_superseded(job, copy));
+            (copy.host.clone(), ports, state, workload.spec_revision)
         });
         facts.collect()
     };
@@ -158,7 +194,7 @@ impl State {
         let mut table = RoutingTable { routes: routes.collect(), applications: BTreeMap::new() };
         let mut deployments: Vec<&Name> = self
             .deployments_on(tenant, cluster)
-            .filter(|name| self.has_ports(tenant, name))
+            .filter(|name| self.has_names(tenant, name))
             .collect();
         // If the table is too large, those without routes are left out.
         deployments.sort_by_cached_key(|name| {
@@ -168,7 +204,9 @@ impl State {
         for deployment in deployments {
             for (key, job) in self.jobs_of_deployment_cluster(tenant, deployment, cluster) {
                 for copy in self.endpoints_of(key, job, shows_loopback) {
-                    let Some(left) = room.checked_sub(copy.ports.len()) else { return table };
+                    let Some(left) = room.checked_sub(copy.ports.len().max(1)) else {
+                        return table;
+                    };
                     room = left;
                     let service = table
                         .applications
@@ -188,16 +226,33 @@ impl State {
         let jobs = self.jobs_of_deployment_cluster(tenant, &route.deployment, cluster);
         for (key, job) in jobs.filter(|(key, _)| key.application == *route.application()) {
             service.partitions = partitions(job);
-            service.copies.extend(self.endpoints_of(key, job, &mut |_| true));
+            let copies = self.endpoints_of(key, job, &mut |_| true).into_iter();
+            service.copies.extend(copies.filter(|copy| !copy.ports.is_empty()));
         }
         service
     }
 
-    fn has_ports(&self, tenant: &Name, deployment: &Name) -> bool {
+    fn has_names(&self, tenant: &Name, deployment: &Name) -> bool {
         let specs = self.deployment(tenant, deployment).into_iter().flat_map(|row| row.specs());
         let mut workloads =
             specs.flat_map(|(revision, ..)| self.workloads_of(tenant, deployment, revision));
-        workloads.any(|(_, workload)| !workload.serving.ports.is_empty())
+        workloads.any(|(_, workload)| workload.has_name())
+    }
+
+    /// Whether the variables of a workload may have names. Earlier specs keep theirs, so that an upgrade restarts nothing.
+    pub(crate) fn uses_names(&self, workload: &Workload) -> bool {
+        !self.is_before(18) && workload.spec_revision >= *self.globals.unprivileged_since
+    }
+
+    /// Whether a copy is a server that runs for the load of a dump, or a sidecar of one. It would answer with a part of
+    /// its data, and a failed load takes back what it has accepted.
+    fn awaits_dump(&self, key: &JobKey, copy: &Placement) -> bool {
+        let lead = copy.scheduled.workload.process.lead(&key.application);
+        self.restores_in(&key.tenant, &key.deployment, &key.cluster).iter().any(|set| {
+            set.key.host == copy.host
+                && set.restore.step != RestoreStep::Fetch
+                && set.restore.dump_application.as_ref() == Some(lead)
+        })
     }
 
     /// The endpoints of a job's copies. Ports on the loopback of a host are left out, unless `shows_loopback`.
@@ -229,15 +284,24 @@ impl State {
                     by_address.entry(bound).or_default().insert(name.clone(), *number);
                 }
             }
+            let access = access_of(job, copy);
+            let has_no_ports = access.host_network && workload.serving.ports.is_empty();
+            if workload.has_name()
+                && (has_no_ports || access.members_port != 0 || !access.udp.is_empty())
+            {
+                by_address.entry(None).or_default();
+            }
+            let ready =
+                is_ready(copy) && !has_ended && !has_to_stop && !self.awaits_dump(key, copy);
             all.extend(by_address.into_iter().filter_map(|(bound, ports)| {
                 Some(Endpoint {
                     slot: key.slot.to_string(),
                     host: copy.host.clone(),
                     address: bound.map(|ip| ip.to_string()).or_else(|| host.routed_address())?,
                     ports,
-                    ready: is_ready(copy) && !has_ended && !has_to_stop,
+                    ready,
                     host_lost,
-                    access: Access::default(),
+                    access: access.clone(),
                 })
             }));
         }

@@ -361,10 +361,7 @@ impl State {
         let database = Name::new(key.split_once('/')?.0).ok()?;
         let provision = self.provision(tenant, cluster, &database)?;
         let place = (tenant, cluster, &database);
-        let inside = provision.ready.iter().flat_map(|ready| {
-            let by_name = self.by_server_name(place, ready).map(|(_, connection)| connection);
-            by_name.into_iter().chain(self.by_host_address(place, ready))
-        });
+        let inside = provision.ready.iter().flat_map(|ready| self.connections_inside(place, ready));
         let mut all = provision.ready.iter().chain([&provision.asked]).cloned().chain(inside);
         all.find_map(|connection| {
             let field = connection.field_of(&database, key)?;
@@ -383,6 +380,8 @@ impl State {
         }
         let (is_private, group) =
             (!workload.process.reaches_host_loopback(), workload.process.group.0.clone());
+        let is_internal = workload.process.network.as_ref().is_some_and(|network| network.internal);
+        let uses_names = !is_internal && self.uses_names(&workload);
         for value in Arc::make_mut(&mut workload).env.values_mut() {
             if let Value::DatabaseRef { name, field } = value
                 && let Some(DatabaseSetup { ready: Some(ready), drops: false, .. }) =
@@ -390,8 +389,8 @@ impl State {
             {
                 let (place, own) = ((tenant, cluster, &*name), (deployment, group.as_ref()));
                 let inside =
-                    if is_private { self.connection_inside(place, own, ready) } else { None };
-                *value = inside.as_ref().unwrap_or(ready).value(name, *field);
+                    is_private.then(|| self.connection_inside(place, own, uses_names, ready));
+                *value = inside.flatten().as_ref().unwrap_or(ready).value(name, *field);
             }
         }
         workload

@@ -1,7 +1,7 @@
 //! The address of a database's server for containers in a private network, where loopback is their own.
 
-use super::{DatabaseConnection, DatabaseServer};
-use crate::{Name, Protocol, State, Workload};
+use super::{DatabaseConnection, DatabaseServer, TlsMode};
+use crate::{Host, Name, Protocol, ReplicaMode, RoutingTable, State, Workload, internal_name};
 use std::net::{IpAddr, Ipv4Addr};
 
 const POSTGRES_PORT: u16 = 5432;
@@ -38,7 +38,7 @@ impl State {
     }
 
     /// The connection for the server's own private network, with the deployment and group of that network.
-    pub(super) fn by_server_name(
+    fn by_server_name(
         &self,
         (tenant, cluster, database): Place<'_>,
         outside: &DatabaseConnection,
@@ -55,8 +55,47 @@ impl State {
         Some(((deployment, group), inside))
     }
 
+    /// The connection by the server's name in the cluster, and whether that name leads to the server and to nothing else.
+    fn by_internal_name(
+        &self,
+        (tenant, cluster, database): Place<'_>,
+        outside: &DatabaseConnection,
+    ) -> Option<(DatabaseConnection, bool)> {
+        let server = self.present_server((tenant, cluster, database))?;
+        let DatabaseServer::Application { deployment, application, port } = server else {
+            return None;
+        };
+        let at = (tenant.clone(), deployment.clone(), cluster.clone());
+        let server = self.workload_on(&at, application)?;
+        let name = server_port(server, port.as_ref());
+        let bound = name.and_then(|name| server.process.bound_address(name));
+        // The database is only in the first replica, and the name leads to all.
+        let is_single =
+            server.serving.copies == ReplicaMode::Partitions && server.num_partitions == 1;
+        let is_usable = is_single
+            && server.has_name()
+            && bound.is_none_or(|ip| !ip.is_loopback())
+            && outside.tls != TlsMode::VerifyFull
+            && self.resolves_names(tenant, cluster);
+        let host = internal_name(&RoutingTable::key(deployment, application))?;
+        let port = name.and_then(|name| target(server, name)).unwrap_or(outside.port);
+        Some((DatabaseConnection { host, port, ..outside.clone() }, is_usable))
+    }
+
+    /// Whether names work between all hosts of a cluster. A host that has not joined yet restarts no job by its absence.
+    fn resolves_names(&self, tenant: &Name, cluster: &Name) -> bool {
+        let Some(row) = self.cluster(tenant, cluster) else { return false };
+        let is_able = |host: &Host| {
+            host.agent.addresses.first().is_none_or(|address| {
+                host.agent.feature_level >= 18
+                    && (row.spec.members.len() == 1 || address.parse::<IpAddr>().is_ok())
+            })
+        };
+        row.spec.members.iter().filter_map(|member| self.host(tenant, member)).all(is_able)
+    }
+
     /// The connection for other private networks, if the usual one names the loopback of the cluster's only host.
-    pub(super) fn by_host_address(
+    fn by_host_address(
         &self,
         (tenant, cluster, _): Place<'_>,
         outside: &DatabaseConnection,
@@ -81,11 +120,26 @@ impl State {
         &self,
         place: Place<'_>,
         own: (&Name, Option<&Name>),
+        uses_names: bool,
         outside: &DatabaseConnection,
     ) -> Option<DatabaseConnection> {
         match self.by_server_name(place, outside) {
             Some(((deployment, group), inside)) if (deployment, Some(group)) == own => Some(inside),
-            _ => self.by_host_address(place, outside),
+            _ => match self.by_internal_name(place, outside) {
+                Some((named, true)) if uses_names => Some(named),
+                _ => self.by_host_address(place, outside),
+            },
         }
+    }
+
+    /// All connections that jobs in private networks may have got.
+    pub(super) fn connections_inside(
+        &self,
+        place: Place<'_>,
+        outside: &DatabaseConnection,
+    ) -> Vec<DatabaseConnection> {
+        let in_group = self.by_server_name(place, outside).map(|(_, connection)| connection);
+        let named = self.by_internal_name(place, outside).map(|(connection, _)| connection);
+        [in_group, named, self.by_host_address(place, outside)].into_iter().flatten().collect()
     }
 }
