@@ -76,8 +76,7 @@ def move(deployment, host, *command):
 
     def has_arrived():
         assert not moving.poll(), f"{command}: {moving.errors()}"
-        asked = time.monotonic()
-        return runs_on(deployment, host) and asked
+        return runs_on(deployment, host) and time.monotonic()
 
     ready = until(f"{deployment} runs on {host}", 300, has_arrived)
     served = min(sale.ended for sale in until("the till is served again", 120, lambda: till.acknowledged(ready)))
