@@ -317,6 +317,10 @@ fn profile_reader(
         if has_volumes {
             add_component(&mut profile.facts, Component::MOVER, "1", "");
             add_component(&mut profile.facts, Component::EXECUTABLES, user, "");
+            if !guard::network::lasting::is_possible() {
+                let lack = Component::NO_ADDRESSES;
+                add_component(&mut profile.facts, lack, lack, "");
+            }
         }
         add_component(&mut profile.facts, Component::FOLDER, Component::FOLDER, &folder);
         profile

@@ -24,7 +24,7 @@
 //! Read `supervisor` (the loop), then `exec`, `init` and `fs_sandbox` for
 //! processes, `container` for container images and `wasm` for modules. `join` runs an operator's command in a job. The
 //! process uses no TLS, no network but the ports of its job (`health`), and for exec jobs no async runtime. The private
-//! [`network`] of a group has a guard of its own.
+//! [`network`] of a group has a guard of its own, and a child holds a job's [`network::lasting`] address.
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -88,7 +88,8 @@ pub const GUARD: &str = "guard";
 /// Runs the process that the arguments ask for (without the program's name): `guard --dir DIR`, `guard --init`,
 /// `guard --enter`, `guard --join DIR COMMAND`, `guard --joined DIR COMMAND`, `guard --isolation CGROUP_PARENT
 /// AGENT_FOLDER`, `guard --containers FOLDER`, `guard --network FOLDER`, `guard --socket DIR FAMILY`,
-/// `guard --hooks DIR`, `guard --user-namespace` or `guard --compile WASM MACHINE_CODE`. Returns `None` for other arguments.
+/// `guard --address IP ASSIGNMENT`, `guard --hooks DIR`, `guard --user-namespace` or `guard --compile WASM
+/// MACHINE_CODE`. Returns `None` for other arguments.
 ///
 /// Call this first in `main`, before any thread or runtime starts: namespaces need a process
 /// without threads.
@@ -101,6 +102,9 @@ pub fn dispatch(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCod
     match (verb.to_str()?, arguments.next(), arguments.next()) {
         ("--dir", Some(dir), None) => Some(main(Path::new(&dir))),
         (network::NETWORK, Some(folder), None) => Some(network::main(Path::new(&folder))),
+        (network::lasting::ARGUMENT, Some(ip), Some(assignment)) => {
+            Some(network::lasting::main(ip.to_str()?, assignment.to_str()?))
+        }
         (cdi::hooks::HOOKS, Some(dir), None) => Some(cdi::hooks::main(Path::new(&dir))),
         ("--init", None, None) => Some(init::main()),
         (container::enter::ENTER, None, None) => Some(container::enter::main()),

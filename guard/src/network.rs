@@ -34,6 +34,7 @@ use crate::running_job::pause;
 mod addresses;
 pub mod dns;
 mod firewall;
+pub mod lasting;
 mod link;
 mod netlink;
 mod packet;

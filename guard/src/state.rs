@@ -197,7 +197,7 @@ pub struct JobState {
     /// How its objects on a Kubernetes cluster differ from its chart.
     #[serde(default)]
     pub drift: Option<String>,
-    /// The reason and the text of a flaw in the images of its pods.
+    /// The reason and the text of a flaw in the images of its pods, or of trouble with its lasting address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_flaw: Option<(String, String)>,
     /// Its Helm release; `None` if it is no chart.

@@ -19,12 +19,14 @@ use crate::files::{self, LeaseFile};
 use crate::health::HealthProbes;
 use crate::init::InitEvent;
 use crate::logs::{LogStream, RotatedLog};
+use crate::network::lasting::LastingAddress;
 use crate::running_job::{LaunchedJob, announce, arm, copy, drain, readable};
 use crate::spec::{JobSpec, OnDisconnect};
 use crate::state::{ExitReason, GuardPhase, JobExit, JobState};
 
 mod launch;
 mod pause;
+mod readiness;
 
 /// Time for a job that ends with its guard to end after the kill, in ms.
 const ABANDON_MS: u64 = 300;
@@ -53,6 +55,7 @@ pub(crate) struct Supervisor {
     /// Health probes, once all modules have started.
     health: Option<HealthProbes>,
     pause: Option<pause::Pause>,
+    address: Option<LastingAddress>,
 }
 
 impl Supervisor {
@@ -74,6 +77,7 @@ impl Supervisor {
             stopping: None,
             health: None,
             pause: None,
+            address: None,
             dir,
             spec,
             state,
@@ -173,34 +177,6 @@ impl Supervisor {
         Some(stopping.kill_at_ms.saturating_add(if stopping.killed { ABANDON_MS } else { 0 }))
     }
 
-    /// Runs the health probes, and restarts the job if one asks for it. Returns when to look again.
-    fn check_health(&mut self, launched: &mut LaunchedJob) -> u64 {
-        let Some(health) = &mut self.health else { return u64::MAX };
-        if let Some(line) = launched.job.limit_hit(files::boottime_ms()) {
-            self.stderr.append(line.as_bytes(), files::wall_ms());
-        }
-        let followed = launched.job.follow_host(files::boottime_ms());
-        let wake_at = followed.as_ref().copied().unwrap_or(0);
-        let failed = health.advance(files::boottime_ms(), &mut *launched.job).or(followed.err());
-        let (unready, wake_at) = (health.unready(), health.wake_at_ms().min(wake_at));
-        if self.state.checks != health.checks() {
-            // Not written, because a flaky probe changes this with every check.
-            self.state.checks = health.checks();
-            self.control.note_change(self.state.phase, files::boottime_ms());
-        }
-        if self.state.unready != unready {
-            self.state.unready = unready;
-            // A full disk must not end the job. The agent reads readiness from the socket.
-            drop(self.publish());
-        }
-        if let Some(why) = failed {
-            let exit = JobExit::because(ExitReason::Unhealthy, why);
-            self.stop(launched, exit, self.spec.stop_grace_ms);
-            return 0;
-        }
-        wake_at
-    }
-
     /// Starts to stop the job, or moves the kill forward if a stop is in progress.
     fn stop(&mut self, launched: &mut LaunchedJob, exit: JobExit, grace_ms: u64) {
         self.end_pause(launched);
@@ -240,10 +216,14 @@ impl Supervisor {
             None => self.health.iter().flat_map(HealthProbes::fds).collect(),
         };
         let fds = fixed.into_iter().chain(network).chain(self.control.fds()).chain(others);
-        let ready = readable(&fds.collect::<Vec<_>>(), PollTimeout::NONE)?;
+        let address = self.address.as_ref().map(LastingAddress::fd);
+        let ready = readable(&fds.chain(address).collect::<Vec<_>>(), PollTimeout::NONE)?;
         let is_ready = |number: usize| ready.get(number).copied().unwrap_or(false);
         if network.is_some() && is_ready(5) {
             self.hear_network(launched);
+        }
+        if self.address.is_some() && ready.last() == Some(&true) {
+            self.hear_address(launched);
         }
         if is_ready(1) {
             copy(&mut launched.stdout, &mut self.stdout);
@@ -325,8 +305,8 @@ impl Supervisor {
                 if self.stopping.is_none() {
                     self.state.phase = GuardPhase::Running;
                     let (probes, period_ms) = (&self.spec.probes, self.spec.times.start_period_ms);
-                    let health = HealthProbes::new(probes, period_ms, files::boottime_ms());
-                    self.state.unready = self.health.insert(health).unready();
+                    self.health = Some(HealthProbes::new(probes, period_ms, files::boottime_ms()));
+                    self.judge(files::boottime_ms());
                 }
                 self.state.pids = launched.job.pids();
                 drop(self.publish());
@@ -378,6 +358,8 @@ impl Supervisor {
     }
 
     fn end(&mut self, exit: JobExit) -> io::Result<()> {
+        // The address goes before the exit is reported, because the next copy may start then.
+        self.address = None;
         self.state.phase = GuardPhase::Exited;
         self.state.pids.clear();
         self.state.exit = Some(exit);

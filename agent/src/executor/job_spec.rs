@@ -110,6 +110,7 @@ impl<D: Disk> Executor<D> {
             let mut spec = self.spec(own, assignment, workload).await?;
             self.secrets(workload).await?;
             spec.data_dir = shared.map_or(spec.data_dir, |folder| folder.path(&self.data));
+            spec.process.address.0.clear();
             adjust(&mut spec);
             Ok::<_, StartError>(self.driver.prepare(&id, spec).await?)
         };
@@ -257,7 +258,7 @@ fn workload_id(folder: &DataFolder, workload: &Workload) -> String {
 fn layer_settings(process: &Process) -> serde_json::Value {
     let mut settings = serde_json::json!(process);
     if let Some(fields) = settings.as_object_mut() {
-        for field in ["group", "host_selector", "depends_on", "restart", "sidecar_of"] {
+        for field in ["group", "host_selector", "depends_on", "restart", "sidecar_of", "address"] {
             fields.remove(field);
         }
     }

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+use guard::network::lasting;
 use model::limits::HOST_ADDRESSES_MAX;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
@@ -27,8 +28,10 @@ fn ordered(
     mut routed: impl Iterator<Item = IpAddr>,
     mut interfaces: Vec<(String, IpAddr)>,
 ) -> Vec<String> {
-    let bridges: Vec<_> = interfaces.extract_if(.., |(name, _)| is_inner_bridge(name)).collect();
-    let first = routed.find(|address| bridges.iter().all(|(_, bridge)| bridge != address));
+    // A lasting address belongs to a job, and moves with it.
+    let is_foreign = |name: &str| name == lasting::LABEL || is_inner_bridge(name);
+    let foreign: Vec<_> = interfaces.extract_if(.., |(name, _)| is_foreign(name)).collect();
+    let first = routed.find(|address| foreign.iter().all(|(_, other)| other != address));
     interfaces.sort_unstable_by_key(|(_, address)| *address);
     let found = first.into_iter().chain(interfaces.into_iter().map(|(_, address)| address));
     let own = Some(configured.to_owned()).filter(|address| !address.is_empty());
@@ -91,18 +94,19 @@ mod tests {
     }
 
     #[test]
-    fn bridges_of_containers_are_left_out_even_if_control_is_behind_one() {
+    fn bridges_of_containers_and_lasting_addresses_are_left_out_even_if_routes_use_them() {
         let found = |routed: &[&str]| {
             let interfaces = [
                 ("docker0", "172.17.0.1"),
                 ("br-0123456789ab", "172.18.0.1"),
                 ("br-lan", "192.168.1.2"),
+                (lasting::LABEL, "192.168.1.50"),
                 ("wg0", "192.168.9.2"),
             ];
             let interfaces = interfaces.map(|(name, ip)| (name.to_owned(), ip.parse().unwrap()));
             ordered("", routed.iter().map(|ip| ip.parse().unwrap()), interfaces.into())
         };
-        assert_eq!(found(&[]), ["192.168.1.2", "192.168.9.2"]);
+        assert_eq!(found(&["192.168.1.50"]), ["192.168.1.2", "192.168.9.2"]);
         assert_eq!(found(&["172.17.0.1", "192.168.9.2"]), ["192.168.9.2", "192.168.1.2"]);
     }
 }

@@ -12,6 +12,7 @@
     reason = "it is a test, its own harness, and a job that leaves its descendants behind"
 )]
 
+mod address;
 mod cdi;
 mod container;
 mod disk;
@@ -46,6 +47,8 @@ macro_rules! tests {
 }
 
 const TESTS: &[Test] = &tests![
+    address::address_serves_the_site_and_ends_with_its_job,
+    address::address_is_held_only_while_it_is_free_and_connected,
     cdi::container_gets_nodes_mounts_variables_groups_and_hooks,
     cdi::container_starts_only_with_an_allowed_and_working_device,
     container::container_driver_passes_conformance,

@@ -23,7 +23,7 @@ use crate::network_jobs::{PATIENCE, outcome};
 
 const GATEWAY: &str = "10.237.84.1";
 
-fn sh(script: &str) {
+pub(crate) fn sh(script: &str) {
     assert!(Command::new("sh").args(["-ec", script]).status().unwrap().success(), "{script}");
 }
 
@@ -32,11 +32,11 @@ fn on_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 }
 
 /// A network namespace.
-struct Place(File);
+pub(crate) struct Place(File);
 
 impl Place {
     /// The machine. Its link also gets the packets for .3 to .5, which it ignores, and nobody has .99.
-    fn site() -> Self {
+    pub(crate) fn site() -> Self {
         let site = Self(on_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             let host = std::process::id();
@@ -75,7 +75,7 @@ impl Place {
         Self(File::open(format!("/proc/{guard}/ns/net")).unwrap())
     }
 
-    fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         on_thread(|| setns(&self.0, CloneFlags::CLONE_NEWNET).map(|()| work()).unwrap())
     }
 

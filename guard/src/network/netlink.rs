@@ -178,6 +178,30 @@ impl Netlink {
         self.change(&request, Errno::EADDRNOTAVAIL)
     }
 
+    /// Adds or renews a single address, which the kernel removes after `seconds`.
+    pub(super) fn hold_address(
+        &self,
+        index: u32,
+        ip: Ipv4Addr,
+        label: &str,
+        seconds: u32,
+    ) -> io::Result<()> {
+        let lifetimes = [seconds, seconds, 0, 0].map(u32::to_ne_bytes);
+        let address =
+            labelled(index, ip, label).bytes(libc::IFA_CACHEINFO, lifetimes.as_flattened());
+        let flags = ACK | libc::NLM_F_CREATE | libc::NLM_F_REPLACE;
+        self.exchange(&address.request(libc::RTM_NEWADDR, flags)).map(drop)
+    }
+
+    /// Removes a single address, if the link has it with this label.
+    pub(super) fn release_address(&self, index: u32, ip: Ipv4Addr, label: &str) -> io::Result<()> {
+        let request = labelled(index, ip, label).request(libc::RTM_DELADDR, ACK);
+        match self.change(&request, Errno::EADDRNOTAVAIL) {
+            Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Ok(()),
+            result => result,
+        }
+    }
+
     pub(super) fn add_route(&self, to: Subnet, way: Way) -> io::Result<()> {
         self.change(&route(to, way).request(libc::RTM_NEWROUTE, CREATE), Errno::EEXIST)
     }
@@ -242,6 +266,14 @@ fn address_of(index: u32, Address { ip, subnet }: Address) -> Attributes {
         .bytes(libc::IFA_LOCAL, &ip.octets())
         .bytes(libc::IFA_ADDRESS, &ip.octets())
         .bytes(libc::IFA_BROADCAST, &subnet.broadcast().octets())
+}
+
+/// The same for an address without a subnet, which brings no route.
+fn labelled(index: u32, ip: Ipv4Addr, label: &str) -> Attributes {
+    Attributes::after([[IPV4, 32, 0, 0], index.to_ne_bytes()].as_flattened())
+        .bytes(libc::IFA_LOCAL, &ip.octets())
+        .bytes(libc::IFA_ADDRESS, &ip.octets())
+        .text(libc::IFA_LABEL, label)
 }
 
 /// A `struct rtmsg` with its attributes.

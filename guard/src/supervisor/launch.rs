@@ -6,12 +6,15 @@ use super::Supervisor;
 use crate::exec::{self, ExecJob, InitTarget};
 use crate::files;
 use crate::host_user::HostUser;
+use crate::network::lasting::LastingAddress;
 use crate::running_job::{LaunchedJob, launch_failure};
 use crate::spec::{DriverKind, OnDisconnect};
 use crate::state::{Containment, ExitReason, Isolation, JobExit};
 
 impl Supervisor {
     pub(super) fn launch(&mut self) -> Result<LaunchedJob, JobExit> {
+        // First, because it takes time of the lease.
+        self.address = LastingAddress::start(&self.spec).map_err(|error| launch_failure(&error))?;
         if self.lease_bound().is_some_and(|stop_at| files::boottime_ms() >= stop_at) {
             return Err(JobExit::because(
                 ExitReason::LeaseExpired,

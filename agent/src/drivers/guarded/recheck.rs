@@ -117,6 +117,8 @@ fn read_assets(folders: &[PathBuf]) -> Assets {
         assets.insert(format!("{path} {}", fs::read_to_string(path).unwrap_or_default()));
     }
     let cards = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    // A lasting address comes and goes with each start of a failing job.
+    let cards = cards.filter(|card| card.interface_name != guard::network::lasting::LABEL);
     for address in cards.filter_map(|card| card.address) {
         assets.extend(address.as_sockaddr_in().map(|own| own.ip().to_string()));
         // Each virtual card brings a link-local address.
