@@ -41,6 +41,7 @@ use crate::images::{HostImages, StoredImages};
 use crate::machine::{AgentUpgrade, HostKubernetes, OperationRunner};
 use crate::moves::DiskMoves;
 use crate::peers::PeerNetwork;
+use crate::routes::reach::ReachWatch;
 use crate::run::{AgentDependencies, HostParts, RunError, run_with};
 use crate::usage::UsageHandle;
 
@@ -285,6 +286,7 @@ fn profile_reader(
     let folder = folder_id(&config.data, Path::new("/sys/class/net"));
     let (network, containers) = (config.network.clone(), config.containers.clone());
     let user = if config.executables.allow_root { model::ROOT } else { model::UNPRIVILEGED };
+    let reach = ReachWatch::start(config.data.clone());
     move || {
         let found = discover(Path::new("/"), driver.capabilities());
         let mut profile = profile_of(&found, capacity);
@@ -298,6 +300,7 @@ fn profile_reader(
         };
         let devices = crate::host::cdi::CdiDevices::read(&containers.cdi_spec_dirs);
         devices.report(&profile.agent.privileges, &mut profile.facts);
+        reach.add_problems(&mut profile.facts);
         for interpreter in Interpreter::ALL {
             let Some(path) = crate::host::interpreters::find(interpreter) else { continue };
             add_component(

@@ -55,4 +55,5 @@ pub use database::dispatch;
 pub use guard;
 pub use host_agent::run_host_agent;
 pub use logs::local::LocalLog;
+pub use routes::reach;
 pub use run::{AgentDependencies, RunError, run, run_with_fake_usage};

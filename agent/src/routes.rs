@@ -6,6 +6,7 @@
 mod folder;
 mod kept;
 mod nginx;
+pub mod reach;
 mod site;
 #[cfg(test)]
 mod tests;

@@ -200,11 +200,16 @@ def draw_large_project(tab):
     }
     services = {name: {"image": "page:1", "depends_on": others} for name, others in needs.items()}
     services["proxy"]["ports"], services["db"]["volumes"] = ["443:443", "80:80"], ["data:/var/lib/data"]
+    # The cluster has no host, so no machine gets this address.
+    services["proxy"]["x-muster"] = {"address": "192.0.2.50"}
     muster("-t", "acme", "deploy", "-f", "-", "--name", "mall", "--cluster", "south", text=json.dumps({"services": services, "volumes": {"data": {}}}))
     tab.open("acme/deployments/mall")
     boxes = {box.locator("b").inner_text(): box.bounding_box() for box in tab.page.locator(".service").all()}
     assert len(boxes) == 20 and all(boxes[name]["y"] < boxes[other]["y"] for name, others in needs.items() for other in others), boxes
     tab.check("large-stack")
+    tab.open("acme/clusters/south?tab=network")
+    expect(tab.page.get_by_role("row").filter(has_text="192.0.2.50")).to_contain_text("mall/proxy")
+    assert "192.0.2.50" in muster("-t", "acme", "describe", "cluster", "south")
     muster("-t", "acme", "delete", "deployment", "mall", "--yes")
 
 

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from compose import upload_project
 from console import Tab, answer, chromium, expect, muster
-from views import check_colours, check_map, check_menu, check_overview, check_trouble, check_wording, search_logs
+from views import check_colours, check_map, check_menu, check_names, check_overview, check_trouble, check_wording, search_logs
 
 HOSTILE = "<script>alert(1)</script> \"'><img src=x onerror=alert(1)> `$(id)`"
 PAGES = [
@@ -422,6 +422,8 @@ def look_around(tab):
         tab.check(re.sub(r"\W", "-", path) or "overview")
     assert not tab.errors, "\n".join(tab.errors)
     done(f"{len(PAGES)} pages have no error, no accessibility finding and no sideways scrolling")
+    check_names(tab)
+    done("the page of a cluster shows its names, as the CLI does")
 
 
 def lose_the_node(tab):

@@ -1,5 +1,6 @@
 """Steps of the console's story for logs, the overview, the menu and the map."""
 
+import os
 import re
 from datetime import UTC, datetime
 from pathlib import Path
@@ -140,6 +141,15 @@ def check_map(tab):
     expect(tab.page.locator(".world > svg path")).to_have_count(1)
     tab.press("2 sites near mitte")
     expect(tab.page.locator(".world").get_by_role("link")).to_have_text(["mitte", "wedding"])
+
+
+def check_names(tab):
+    muster("-t", "acme", "deploy", os.environ["IMAGE"], "--name", "named", "--app", "api", "--port", "http=auto", "--cluster", "north")
+    tab.open("acme/clusters/north?tab=network")
+    expect(tab.page.get_by_role("row").filter(has_text="api.named.internal")).to_contain_text("till-")
+    tab.check("cluster-network")
+    assert "api.named.internal" in muster("-t", "acme", "describe", "cluster", "north")
+    muster("-t", "acme", "delete", "deployment", "named", "--yes")
 
 
 def check_menu(tab):

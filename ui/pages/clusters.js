@@ -2,7 +2,8 @@
 
 import { call } from "../api.js";
 import { asked, definePage, link, resource } from "../app.js";
-import { action, empty, head, icon, labels, pill, tabs } from "../parts/basics.js";
+import { h } from "../dom.js";
+import { action, card, empty, head, icon, labels, pill, state, table, tabs } from "../parts/basics.js";
 import { sections } from "../parts/events.js";
 import { field } from "../parts/fields.js";
 import { listView, loadList } from "../parts/list.js";
@@ -11,6 +12,7 @@ import { labelsOf, list, muster } from "../text.js";
 import { label } from "./hosts.js";
 
 /** @import * as v1 from "../v1.js" */
+/** @import {Column} from "../parts/basics.js" */
 
 function createCluster() {
   const values = { name: "", members: "", environment: "", labels: "" };
@@ -75,6 +77,42 @@ function changeMembers(name) {
   });
 }
 
+/** @param {string[]} names */
+const hostLinks = (names) => names.map((name, at) => [at > 0 && ", ", h("a", { href: link(`hosts/${name}`) }, name)]);
+
+/** @param {string[]} words */
+const listed = (words) => words.join(", ") || h("span.dim", null, "none");
+
+/** @type {Column<v1.SiteName>[]} */
+const NAMES = [
+  ["Name", (row) => h("a", { href: link(`deployments/${row.deployment}`) }, row.name)],
+  ["State", (row) => (row.ready_hosts.length ? state("ok", "ready") : state("fail", "not ready"))],
+  ["Published ports", (row) => listed(row.ports), "text"],
+  ["Shared networks", (row) => listed(row.shared_networks), "text"],
+  ["Ready on", (row) => hostLinks(row.ready_hosts), "text"],
+  ["Not ready on", (row) => hostLinks(row.unready_hosts), "text"],
+];
+
+/** @type {Column<v1.SiteAddress>[]} */
+const ADDRESSES = [
+  ["Address", (row) => h("b", null, row.address)],
+  ["Application", (row) => h("a", { href: link(`deployments/${row.deployment}`) }, `${row.deployment}/${row.application}`)],
+  ["Host", (row) => (row.host ? hostLinks([row.host]) : listed([]))],
+  ["State", (row) => (row.trouble ? state("fail", row.trouble) : state("ok", "held")), "text roomy"],
+];
+
+/** @param {v1.Cluster} found */
+const networkView = ({ names, addresses }) => [
+  card("Names", null, names.length ? table(NAMES, names, (row) => row.name) : empty("No names.", "An application gets one with a port or a shared network.")),
+  card(
+    "Lasting addresses",
+    null,
+    addresses.length
+      ? table(ADDRESSES, addresses, (row) => `${row.deployment}/${row.application}`)
+      : empty("No lasting addresses.", "An application's address follows it from host to host."),
+  ),
+];
+
 /** @param {string} name */
 export function cluster(name) {
   const [parts, own] = [sections("cluster", name), { resource: resource(`clusters/${name}`) }];
@@ -108,8 +146,9 @@ export function cluster(name) {
           text: [found.health_text, " ", labels({ ...found.meta.labels, ...(environment && { environment }) })],
           actions,
         }),
-        tabs(["jobs", "deployments", "hosts", "volumes", "logs", "manifest", "activity"]),
+        tabs(["jobs", "deployments", "hosts", "network", "volumes", "logs", "manifest", "activity"]),
         parts.view(tab, part),
+        tab === "network" && networkView(found),
       ];
     },
   });

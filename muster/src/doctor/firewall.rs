@@ -1,9 +1,19 @@
-//! Finds ports of jobs that ufw blocks. Docker's published ports bypass ufw, and muster's do not.
+//! Finds ports of jobs that a firewall blocks: here by the rules of ufw, and on the cluster's other hosts by connecting.
+//! Docker's published ports bypass ufw, and muster's do not.
 
 use super::report::Section;
-use agent::{driver::JobSpec, guard::files};
+use crate::text::counted;
+use agent::{
+    driver::JobSpec,
+    guard::files,
+    reach::{self, RemotePort},
+};
 use model::Protocol;
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::Path,
+};
 
 const CHECK: &str = "firewall";
 
@@ -30,6 +40,36 @@ pub(super) fn check(section: &mut Section, data: &Path) {
             CHECK,
             &format!("ufw blocks port {number}/{protocol} of a job"),
             &format!("if other machines need it, run `sudo ufw allow {number}/{protocol}`"),
+        );
+    }
+}
+
+pub(super) async fn check_other_hosts(section: &mut Section, data: &Path) {
+    judge_other_hosts(section, &reach::try_ports(reach::remote_ports(data)).await);
+}
+
+/// One finding for each host.
+fn judge_other_hosts(section: &mut Section, outcomes: &[(RemotePort, io::Result<()>)]) {
+    let mut hosts: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (port, outcome) in outcomes {
+        let error = outcome.as_ref().err();
+        let failure =
+            error.map(|error| format!("{} of {}: {error}", port.address, port.application));
+        hosts.entry(&port.host).or_default().extend(failure);
+    }
+    for (host, failures) in hosts {
+        let Some(first) = failures.first() else {
+            section.ok(CHECK, &format!("this host reaches the ports of the jobs on {host}"));
+            continue;
+        };
+        let ports = counted(failures.len(), "port");
+        section.warning(
+            CHECK,
+            &format!("this host cannot reach {ports} of the jobs on {host}, such as {first}"),
+            &format!(
+                "if {host} is up and the job listens there, allow TCP from this host in its firewall, \
+                 as with `sudo ufw allow from ADDRESS`"
+            ),
         );
     }
 }
@@ -78,7 +118,26 @@ fn allows(rules: &str, number: u16, protocol: &str) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::allows;
+    use super::*;
+
+    #[test]
+    fn each_other_host_has_one_finding() {
+        let outcome = |host: &str, number: u16, is_open: bool| {
+            let port = RemotePort {
+                host: host.to_owned(),
+                application: "back/db".to_owned(),
+                address: ([192, 0, 2, 2], number).into(),
+                is_for_members: false,
+            };
+            (port, if is_open { Ok(()) } else { Err(io::Error::from(io::ErrorKind::TimedOut)) })
+        };
+        let mut section = Section::new("");
+        let outcomes = [outcome("h2", 1, true), outcome("h2", 2, false), outcome("h3", 1, true)];
+        judge_other_hosts(&mut section, &outcomes);
+        let found: Vec<_> = section.findings.iter().map(|finding| &*finding.message).collect();
+        let blocked = "this host cannot reach 1 port of the jobs on h2, such as 192.0.2.2:2 of back/db: timed out";
+        assert_eq!(found, [blocked, "this host reaches the ports of the jobs on h3"]);
+    }
 
     #[test]
     fn first_incoming_rule_of_ufw_decides() {

@@ -79,6 +79,7 @@ pub(super) async fn check(subjects: &Subjects, limit: Duration) -> Section {
         }
         check_restic(&mut section, &host.data);
         super::firewall::check(&mut section, &host.data);
+        super::firewall::check_other_hosts(&mut section, &host.data).await;
         super::networks::check(&mut section, &host.data);
     }
     if unused.is_some() {

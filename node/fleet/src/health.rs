@@ -91,7 +91,7 @@ pub(crate) fn of_host(host: &Host, now: Timestamp) -> Health {
 }
 
 impl<'a> FleetView<'a> {
-    fn is_lost(self, host: &Name) -> bool {
+    pub(crate) fn is_lost(self, host: &Name) -> bool {
         self.state
             .host(self.tenant, host)
             .is_some_and(|host| matches!(host.contact, Contact::Lost { .. }))

@@ -1,7 +1,7 @@
 //! Views of one tenant for people: pure functions of a fork of the state.
 //!
 //! Reading order: `health` (of jobs, hosts and clusters), `rows` and `list` (short lists), `problems` (grouped by cause),
-//! `summary`, `places`, `rollout` with `services`, and `events` (changes in words). `history` explains past changes, and `forecast`,
+//! `summary`, `places`, `site`, `rollout` with `services`, and `events` (changes in words). `history` explains past changes, and `forecast`,
 //! `affected`, `grants`, `labels` and `rollback` show the effect of a change before it is made. `verdict` says whether it
 //! has taken effect.
 
@@ -24,6 +24,7 @@ pub mod rollback;
 mod rollout;
 mod rows;
 mod services;
+mod site;
 mod summary;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -29,7 +29,10 @@ impl Service for Clusters {
                     api::resource::parse("resource", &call.request.resource)
                     && let Some(row) = state.cluster(&tenant, &name)
                 {
-                    add_health(FleetView::new(&state, &tenant, now), row, &mut found);
+                    let view = FleetView::new(&state, &tenant, now);
+                    add_health(view, row, &mut found);
+                    (found.names, found.addresses) =
+                        (view.names_in(&name), view.addresses_in(&name));
                 }
                 Ok(Response::new(found))
             }

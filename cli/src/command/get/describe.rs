@@ -6,6 +6,7 @@ mod job;
 mod machine;
 mod recent;
 mod secret;
+mod site;
 
 use super::{history, past, read_as};
 use crate::{
@@ -103,6 +104,9 @@ pub(in crate::command) async fn run(
     session.printer.text(&facts(&state))?;
     jobs.sort_by_key(|job| matches!(job["phase"].as_str(), Some("RUNNING" | "COMPLETED")));
     print_jobs(session, kind, &jobs)?;
+    if kind == ResourceKind::Cluster {
+        site::print(session, &one)?;
+    }
     // Each list is a request to a site, so only those of the first charts are shown.
     let has_pods = past.is_none() && kind == ResourceKind::Deployment;
     for job in jobs.iter().filter(|job| has_pods && pods::is_chart(job)).take(CHARTS_SHOWN) {
