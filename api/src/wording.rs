@@ -5,7 +5,7 @@
 
 use crate::v1;
 
-/// The generation that runs after a failed update, and the place and cause of that failure.
+/// The generation to which a failed update returns, which need not run, and the place and cause of that failure.
 fn held_update(text: &str) -> Option<(&str, &str)> {
     text.split_once("held: generation ")?.1.split_once(" runs, since the update failed on ")
 }
@@ -17,7 +17,7 @@ pub fn for_people(text: &str) -> String {
     }
     let text = match held_update(text).zip(text.split_once("held: generation ")) {
         Some(((generation, cause), (start, _))) => {
-            format!("{start}update failed, generation {generation} keeps running: {cause}")
+            format!("{start}update failed, rolled back to generation {generation}: {cause}")
         }
         None => text.to_owned(),
     };
@@ -58,7 +58,7 @@ mod tests {
             for_people(
                 "held: generation 2 runs, since the update failed on cluster north: app web partition 0: OOM"
             ),
-            "update failed, generation 2 keeps running: cluster north: app web replica 0: OOM"
+            "update failed, rolled back to generation 2: cluster north: app web replica 0: OOM"
         );
         for text in ["the partition /dev/sda1  is full", "held: its data is lost", "a partition"] {
             assert_eq!(shown(text), None);

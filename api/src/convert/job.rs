@@ -31,6 +31,7 @@ pub fn to_proto(key: &JobKey, job: &Job) -> v1::Job {
         held,
         progress_deadline_ms: _,
         failures: _,
+        ran_until: _,
     } = job;
     let mut message = v1::Job {
         resource: resource::format(&Key::Job(key.clone())).unwrap_or_default(),

@@ -246,7 +246,7 @@ pub(super) fn summary(deployment: &Value) -> String {
             let earlier = rollout["earlier"].as_array().into_iter().flatten();
             let mut runs = earlier.filter(|generation| number(&generation["revision"]) == stable);
             let runs = runs.next().map_or(0, |generation| number(&generation["generation"]));
-            format!("{update} is held, and generation {runs} runs: {reason}")
+            format!("{update} is held, and was rolled back to generation {runs}: {reason}")
         }
         Some("SOAKING") => {
             let left = time_left(&rollout["soaks_until"]).unwrap_or_else(|| "0s".to_owned());
@@ -399,8 +399,7 @@ mod tests {
             "phase": "HELD", "reason": "cluster north: UNHEALTHY", "stable_revision": "7",
             "earlier": [{ "revision": "7", "generation": "2" }],
         });
-        let held =
-            "generation 3 (shop@1.2) is held, and generation 2 runs: cluster north: UNHEALTHY";
+        let held = "generation 3 (shop@1.2) is held, and was rolled back to generation 2: cluster north: UNHEALTHY";
         assert_eq!(summary(&deployment), held);
         deployment["meta"]["name"] = json!("shop");
         assert!(details(&deployment)[0].starts_with("`muster logs shop --previous` shows"));

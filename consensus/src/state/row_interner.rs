@@ -140,6 +140,7 @@ impl RowInterner {
             held,
             progress_deadline_ms: reader.read()?,
             failures: reader.read()?,
+            ran_until: reader.read()?,
         }))
     }
 
@@ -303,6 +304,7 @@ pub(crate) mod tests {
             held: number.is_multiple_of(6).then(|| Box::new(held)).into(),
             progress_deadline_ms: number.is_multiple_of(7).then_some(30_000).into(),
             failures: number.is_multiple_of(9).then(Box::default).into(),
+            ran_until: number.is_multiple_of(11).then_some(Timestamp(9)).into(),
         };
         (Key::Job(key), Row::Job(Arc::new(job)))
     }

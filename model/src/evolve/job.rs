@@ -68,6 +68,7 @@ impl StateWriter<'_> {
             held: Added::default(),
             progress_deadline_ms,
             failures: Added::default(),
+            ran_until: Added::default(),
         };
         self.state.put_job(key, Some(job));
     }

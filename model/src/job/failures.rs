@@ -136,6 +136,10 @@ impl Job {
         context: &Context,
     ) {
         let now = context.time;
+        let ends_run = before.stable && is_well(before) && !is_well(after);
+        if ends_run && !context.is_before(18) {
+            self.ran_until.0 = Some(now);
+        }
         // The version that a rollback replaces says nothing about the one before.
         if after.spec_revision > self.workload.spec_revision {
             return;

@@ -1,16 +1,17 @@
 //! The health of jobs, hosts, clusters and deployments. The order of [`Health`] is that of severity.
 
+mod failure;
+pub(crate) mod lacking;
+
 use super::{FleetView, counted, facts::FleetFacts};
-use api::{job_reason::without_retry_note, v1::Health};
+use api::v1::Health;
 use model::{
-    Cluster, Component, Contact, Deployment, DeploymentCluster, DeploymentState, HeldUpdate, Host,
-    HostState, Job, JobKey, Name, Phase, RolloutPhase, Streak, Timestamp,
+    Cluster, Component, Contact, Deployment, DeploymentCluster, DeploymentState, Host, HostState,
+    Job, JobKey, Name, Phase, RolloutPhase, Streak, Timestamp,
 };
 pub(crate) use node_core::health::HostContacts;
 use std::collections::BTreeMap;
 
-/// A program may take this long to become ready before that is a problem, in ms.
-const UNREADY_MS: u64 = 60_000;
 /// A job that keeps failing is only degraded for this time after each failure, so that its health does not flap, in ms.
 const RECOVERY_MS: u64 = 60_000;
 
@@ -95,58 +96,6 @@ impl<'a> FleetView<'a> {
         self.state
             .host(self.tenant, host)
             .is_some_and(|host| matches!(host.contact, Contact::Lost { .. }))
-    }
-
-    /// The failure of a job on a host in contact. Waiting for another application is none.
-    pub(crate) fn cause(self, key: &JobKey, job: &'a Job) -> Option<ProblemCause<'a>> {
-        let copy = job.placements.last();
-        if copy.is_some_and(|copy| self.is_lost(&copy.host)) {
-            return None;
-        }
-        self.last_cause(key, job, self.now)
-    }
-
-    /// The failure of a job by its last report, even if its host is lost. It was last known to be quiet at `seen_at`.
-    pub(crate) fn last_cause(
-        self,
-        key: &JobKey,
-        job: &'a Job,
-        seen_at: Timestamp,
-    ) -> Option<ProblemCause<'a>> {
-        let copy = job.placements.last();
-        let recurs = copy.is_some() && job.recurs_until().is_some_and(|until| seen_at <= until);
-        let recurring = job.failures.as_deref().filter(|_| recurs);
-        let cause = |reason: &'a str, text: &'a str| {
-            let streak = recurring.filter(|own| own.reason == reason).map(|own| own.streak());
-            let since = streak.map_or(job.progress_since, |streak| streak.first_at);
-            ProblemCause { reason, text, since, streak }
-        };
-        if let Some(held) = job.held.as_deref() {
-            return Some(cause(HeldUpdate::REASON, &held.text));
-        }
-        let error = copy.and_then(|copy| copy.current.as_ref()).and_then(|current| {
-            current.error.as_deref().filter(|error| match error.reason.as_str() {
-                "STOPPED" | model::DEFERRED | model::DEFER_EXPIRED => false,
-                reason if model::CHART_FLAWS.contains(&reason) => true,
-                model::LOOPBACK | model::ADDRESS => true,
-                "UNREADY" | "WAITING" => {
-                    self.now.since_ms(job.progress_since) > UNREADY_MS
-                        && !self.state.waits_for_download(key, job, self.now)
-                }
-                // Between two crashes a job runs for a moment.
-                _ => !(current.phase == Phase::Running && current.stable),
-            })
-        });
-        if let Some(error) = error {
-            return Some(cause(&error.reason, without_retry_note(&error.text)));
-        }
-        if let Some(last) = recurring {
-            return Some(cause(&last.reason, without_retry_note(&last.text)));
-        }
-        let trouble = job.trouble.as_deref()?;
-        let waits = self.state.dependency_hold(key, &job.workload).is_some()
-            || self.state.waits_for_download(key, job, self.now);
-        (!waits || trouble.reason != "UNSCHEDULABLE").then(|| cause(&trouble.reason, &trouble.text))
     }
 
     /// Whether a job that keeps failing has only just done so again, and may be back soon.
@@ -291,6 +240,7 @@ impl<'a> FleetView<'a> {
             (0, 0) => Health::Idle,
             (0, _) => Health::Lost,
             (_, 0) if !has_problem() => Health::Healthy,
+            (_, 1..) if !self.lacking_in(cluster).is_empty() => Health::Failing,
             _ => Health::Degraded,
         }
     }
@@ -329,11 +279,12 @@ impl<'a> FleetView<'a> {
                 format!("{name}: {}", self.explain_part(name, &cluster.meta.name, part))
             }
             None if cluster.spec.members.is_empty() => "has no hosts".to_owned(),
-            None if reach.lost > 0 => format!(
-                "{} of {} out of contact",
-                reach.lost,
-                counted(cluster.spec.members.len(), "host")
-            ),
+            None if reach.lost > 0 => {
+                let hosts = counted(cluster.spec.members.len(), "host");
+                let lacks = (health == Health::Failing)
+                    .then(|| format!("; lacks {}", lacking::listed(&self.lacking_in(cluster))));
+                format!("{} of {hosts} out of contact{}", reach.lost, lacks.unwrap_or_default())
+            }
             None if reach.connected == 0 => "no host has connected".to_owned(),
             None => self
                 .members(cluster)

@@ -8,6 +8,7 @@ mod jobs;
 mod labels;
 mod last_reports;
 mod losses;
+mod lost_hosts;
 mod moves;
 mod newer;
 mod notifiers;
@@ -146,6 +147,7 @@ impl<'a> FleetView<'a> {
         if only.is_none() {
             all.extend(self.of_lost_clusters());
             all.extend(self.of_lost_leases());
+            all.extend(self.of_lost_hosts());
             all.extend(self.of_hosts());
             all.extend(self.of_outdated_agents());
             all.extend(self.of_moves());

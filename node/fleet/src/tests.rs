@@ -6,6 +6,7 @@ mod fallback;
 mod grants;
 mod intent;
 mod kept;
+mod lacking;
 mod leaving;
 mod outdated;
 mod passwords;

@@ -24,6 +24,21 @@ fn verdict(state: VerdictState, reason: Reason, text: String) -> Verdict {
     Verdict { state: state.into(), reason: reason.into(), text }
 }
 
+/// The earlier generation is said to run only if all its replicas are ready.
+fn rollback_verdict(name: &Name, cause: &str, generation: u64, counts: &v1::Counts) -> Verdict {
+    let (ready, total) = (counts.running + counts.running_earlier(), counts.total);
+    let effect = if ready >= total {
+        format!(", and generation {generation} keeps running")
+    } else {
+        format!(
+            " to generation {generation}, but only {ready} of {total} replicas are known to be ready"
+        )
+    };
+    let text =
+        format!("the update of deployment {name} failed on {cause}; it was rolled back{effect}");
+    verdict(Failed, Reason::Held, text)
+}
+
 impl FleetView<'_> {
     /// The progress of a deployment, with the verdict on `change`. `outage_end` is that of a recent outage of control.
     pub fn judge(
@@ -179,13 +194,8 @@ impl FleetView<'_> {
         let status = shown_status(&row.status.text, &counts).unwrap_or(row.status.text.clone());
         let rollout = row.rollout.as_deref();
         let cause = |reason: &str| for_people(without_retry_note(reason));
-        let rolled_back = |reason: &str, runs: u64| {
-            let text = format!(
-                "the update of deployment {name} failed on {}; it was rolled back, and generation {runs} keeps running",
-                cause(reason)
-            );
-            verdict(Failed, Reason::Held, text)
-        };
+        let rolled_back =
+            |reason: &str, runs: u64| rollback_verdict(name, &cause(reason), runs, &counts);
         let halted = |reason, why: String| {
             verdict(NeedsPerson, reason, format!("deployment {name} is not progressing: {why}"))
         };

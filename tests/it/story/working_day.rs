@@ -104,7 +104,7 @@ fn a_working_day() {
     assert_eq!(touched, 1, "{before:?} {after:?}");
     let status = run(&cluster, &["rollout", "status", "shop"]).ok();
     println!("{status}");
-    assert!(status.contains("is held, and generation 3 runs"), "{status}");
+    assert!(status.contains("is held, and was rolled back to generation 3"), "{status}");
     run(&cluster, &["restart", "shop", "--cluster", "store-1", "--wait=5m"]).ok();
     assert_ne!(pids(&cluster), after);
     assert!(

@@ -42,6 +42,8 @@ const FRESH_MAX: Duration = Duration::from_secs(30);
 enum Rank {
     /// It began the update or the operation, however long ago.
     Origin,
+    /// The last drain of one of its hosts. Drains move the jobs that others depend on.
+    Drain,
     /// The deployment or other resource that has the problem.
     Subject,
     /// Its package or one of its secrets.
@@ -255,7 +257,13 @@ impl ChangeLog<'_> {
         let rank_of = related.in_entry(entry);
         for (row, change) in entry.changes.iter().enumerate() {
             let Some(rank) = rank_of(&change.key) else { continue };
-            let place = (rank, Reverse(entry.revision.0), row);
+            let revision = Reverse(entry.revision.0);
+            // The newest entries come first. Earlier drains must not crowd out all other changes.
+            let is_last_drain = fields::begins_drain(change)
+                && closest
+                    .keys()
+                    .all(|key| key.0 != Rank::Drain || *key == (Rank::Drain, revision, row));
+            let place = (if is_last_drain { Rank::Drain } else { rank }, revision, row);
             let is_too_far = closest.len() >= CAUSES_MAX
                 && closest.last_key_value().is_some_and(|(last, _)| *last < place);
             if is_too_far || !fields::may_matter(change, self.view.tenant) {

@@ -100,6 +100,13 @@ pub(super) fn describe(
     })
 }
 
+pub(super) fn begins_drain(change: &RowChange) -> bool {
+    matches!(
+        (&change.before, &change.after),
+        (Some(Row::Host(before)), Some(Row::Host(after))) if *after.draining && !*before.draining
+    )
+}
+
 /// Whether a field of a new spec is empty. A label without a value still selects.
 fn is_unset(change: &v1::FieldChange) -> bool {
     change.field.starts_with("spec.")

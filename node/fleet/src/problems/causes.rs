@@ -1,6 +1,6 @@
 //! The problems as alerts need them: under keys that outlast their cases, and with every single case.
 
-use super::{ProblemGroup, hosts::STOP_JOBS_WAIT};
+use super::{ProblemGroup, lost_hosts::LACKING};
 use crate::{FleetView, counted, rows::ListItem};
 use api::{
     convert::notifier::health_from_proto,
@@ -98,8 +98,7 @@ impl ProblemGroup<'_> {
         match self.id.splitn(4, '/').collect::<Vec<_>>()[..] {
             [LOST_CLUSTERS, ..] => LOST_CLUSTERS.to_owned(),
             ["jobs", deployment, _revision, rest] => format!("jobs/{deployment}/{rest}"),
-            ["hosts", ""] => LOST_HOSTS.to_owned(),
-            ["hosts", ..] if self.text == STOP_JOBS_WAIT => LOST_HOSTS.to_owned(),
+            ["hosts", ..] if self.is_of_lost_hosts() => LOST_HOSTS.to_owned(),
             _ => self.id.clone(),
         }
     }
@@ -148,17 +147,25 @@ impl<'a> FleetView<'a> {
             }
         }
         let part = |case: &Case| case.place.deployment.clone().zip(case.place.cluster.clone());
-        let explained: BTreeSet<_> = all
+        let mut explained: BTreeSet<_> = all
             .iter()
             .filter(|(found, item, _)| !self.may_follow(found, *item))
             // A job that has moved without its data runs, and explains no other failure.
             .filter(|(_, item, _)| !matches!(item, Some(ListItem::Volume(_, copy)) if copy.loss.is_some() && !copy.is_lost()))
             .filter_map(|(.., case)| part(case))
             .collect();
+        let lost = groups.iter().filter(|found| found.id == LACKING).flat_map(ProblemGroup::hosts);
+        let lacking: BTreeSet<_> = lost
+            .flat_map(|host| self.lacking_without(host))
+            .map(|app| (app.deployment.clone(), app.cluster.clone()))
+            .collect();
+        explained.extend(lacking.iter().cloned());
         let (mut causes, mut seen) = (Causes::default(), BTreeSet::new());
         for (found, item, case) in all {
-            let follows = self.may_follow(found, item)
-                && part(&case).is_some_and(|part| explained.contains(&part));
+            let follows = part(&case).is_some_and(|part| {
+                self.may_follow(found, item) && explained.contains(&part)
+                    || lacking.contains(&part) && self.waits_for_lost_host(found, item)
+            });
             let update = found.update_of(item);
             if follows || update.is_some() {
                 let (name, place, since) = (case.name.clone(), case.place.clone(), Timestamp(0));
@@ -210,6 +217,7 @@ impl<'a> FleetView<'a> {
             ("jobs", Some(ListItem::Job(key, _))) => *outages
                 .entry([&key.deployment, &key.cluster, &key.application])
                 .or_insert_with(|| self.is_down(key)),
+            ("hosts", _) if found.id == LACKING => true,
             ("hosts", _) => {
                 found.id.split_once('/').is_some_and(|(_, text)| STOPPING.contains(&text))
             }
@@ -248,6 +256,18 @@ impl<'a> FleetView<'a> {
             Some(_) => found.reason == "WAITING" || matches!(found.kind(), "routes" | "waiting"),
             None => false,
         }
+    }
+
+    /// Whether a case is that of a job that cannot start because its host, or the one with its data, is lost.
+    fn waits_for_lost_host(self, found: &ProblemGroup<'a>, item: Option<ListItem<'a>>) -> bool {
+        let host = match item {
+            Some(ListItem::Job(_, job)) if job.placements.is_empty() => job.data_on.as_ref(),
+            Some(ListItem::Volume(key, copy)) if found.kind() == "data" && copy.loss.is_none() => {
+                Some(&key.host)
+            }
+            _ => None,
+        };
+        host.is_some_and(|host| self.is_lost(host))
     }
 
     /// One problem for each key, which has only the given cases.
@@ -308,7 +328,7 @@ impl<'a> FleetView<'a> {
     }
 
     /// Whether a notifier's selector takes a case. The problem of a whole deployment is on all its clusters, and one
-    /// without any place concerns every notifier.
+    /// without any place concerns every notifier. A lost host concerns the deployments that its site lacks.
     pub fn is_selected(self, place: &Place, selector: &Labels) -> bool {
         if self.has_labels(place, selector) {
             return true;
@@ -319,6 +339,13 @@ impl<'a> FleetView<'a> {
                 self.state.deployment_clusters_of(self.tenant, name).any(|((.., cluster), _)| {
                     let on_cluster = Place { cluster: Some(cluster.clone()), ..place.clone() };
                     self.has_labels(&on_cluster, selector)
+                })
+            }
+            Place { host: Some(host), deployment: None, .. } => {
+                let host = self.state.host(self.tenant, host);
+                host.into_iter().flat_map(|host| self.lacking_without(host)).any(|app| {
+                    let deployment = Some(app.deployment.clone());
+                    self.has_labels(&Place { deployment, ..place.clone() }, selector)
                 })
             }
             _ => false,

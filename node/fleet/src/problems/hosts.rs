@@ -3,7 +3,7 @@
 use super::ProblemGroup;
 use crate::{FleetView, counted, cut, health, rows::ListItem};
 use api::v1::Health;
-use model::{Component, Contact, Host, LogSink};
+use model::{Component, Host, LogSink};
 use node_core::rows::upgrade_command;
 use std::collections::BTreeMap;
 
@@ -12,9 +12,6 @@ const BURST_MS: u64 = 60_000;
 
 pub(super) const FLAPPING: &str = "hosts/flapping";
 pub(super) const OUTDATED: &str = "hosts/outdated";
-
-pub(super) const STOP_JOBS_WAIT: &str = "These jobs move after their stopAfter, or after 24 hours if the host \
-    has not reported since a restore. Declare a host lost only if its machine is off.";
 
 /// The id of a problem that agents report. That of a log sink is whole, because its cause follows a name of any length.
 pub(super) fn reported_id(text: &str) -> String {
@@ -105,19 +102,12 @@ impl<'a> FleetView<'a> {
         all.into_iter().chain([new]).filter(|found| !found.cases.is_empty()).collect()
     }
 
-    /// Lost hosts of clusters that are in contact, and the problems that agents report.
+    /// The problems that agents report.
     pub(super) fn of_hosts(self) -> Vec<ProblemGroup<'a>> {
         let mut groups = BTreeMap::new();
         for host in self.hosts() {
             let item = ListItem::Host(host);
-            let is_lost = matches!(host.contact, Contact::Lost { .. }) && !host.declared_lost && {
-                let cluster =
-                    item.cluster(self).and_then(|name| self.state.cluster(self.tenant, name));
-                cluster.is_none_or(|cluster| self.reach(cluster).connected > 0)
-            };
-            let waits = || self.state.next_stop_wait(self.tenant, &host.meta.name).is_some();
-            let lost = is_lost.then(|| if waits() { STOP_JOBS_WAIT } else { "" });
-            for text in health::reported(host).chain(lost) {
+            for text in health::reported(host) {
                 let found = groups.entry(text).or_insert_with(|| {
                     ProblemGroup::new(reported_id(text), Health::Degraded, self.now)
                 });
@@ -125,37 +115,18 @@ impl<'a> FleetView<'a> {
             }
         }
         let titled = |(text, found): (&str, ProblemGroup<'a>)| {
-            let (hosts, is, reports) = match found.cases[..] {
-                [one] => (format!("Host {}", one.name()), "is", "reports"),
-                _ => (counted(found.cases.len(), "host"), "are", "report"),
+            let (hosts, reports) = match found.cases[..] {
+                [one] => (format!("Host {}", one.name()), "reports"),
+                _ => (counted(found.cases.len(), "host"), "report"),
             };
-            match text {
-                "" => ProblemGroup {
-                    title: format!("{hosts} {is} out of contact"),
-                    text: "If a host will not return, `muster host replace` restores its data on another machine.".to_owned(),
-                    ..found
-                },
-                STOP_JOBS_WAIT => ProblemGroup {
-                    title: format!("{hosts} {is} out of contact, and may still run stop jobs"),
-                    text: text.to_owned(),
-                    ..found
-                },
-                _ if text.starts_with(LogSink::PROBLEM_START) => ProblemGroup {
-                    title: format!("{hosts} cannot send to {text}"),
-                    text: remedy(&found, text),
-                    is_dated: false,
-                    ..found
-                },
-                _ => ProblemGroup {
-                    title: match text.strip_prefix("its ").filter(|_| found.cases.len() > 1) {
-                        Some(rest) => format!("{hosts} {reports} that their {rest}"),
-                        None => format!("{hosts} {reports} that {text}"),
-                    },
-                    text: remedy(&found, text),
-                    is_dated: false,
-                    ..found
-                },
-            }
+            let title = match text.strip_prefix("its ").filter(|_| found.cases.len() > 1) {
+                _ if text.starts_with(LogSink::PROBLEM_START) => {
+                    format!("{hosts} cannot send to {text}")
+                }
+                Some(rest) => format!("{hosts} {reports} that their {rest}"),
+                None => format!("{hosts} {reports} that {text}"),
+            };
+            ProblemGroup { title, text: remedy(&found, text), is_dated: false, ..found }
         };
         groups.into_iter().map(titled).collect()
     }

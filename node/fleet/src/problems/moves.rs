@@ -60,7 +60,7 @@ impl<'a> FleetView<'a> {
                 found.title = format!("Jobs cannot leave {name} with their data");
                 // Jobs that have failed on the other host would fail there without their data too.
                 if stuck.has_failed {
-                    format!("They keep running on {name} until then")
+                    format!("They stay on {name} until then")
                 } else {
                     format!("`muster drain {name} --without-data` lets them start empty")
                 }

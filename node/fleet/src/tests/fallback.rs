@@ -220,3 +220,18 @@ fn a_copy_on_standby_does_not_serve_for_an_application_of_its_own_version() {
     fleet.let_pass(61_000);
     assert_eq!(group_site(&fleet), (Health::Failing, 1));
 }
+
+#[test]
+fn a_wait_says_that_the_earlier_version_keeps_running_only_if_it_is_ready() {
+    for is_ready in [true, false] {
+        let mut fleet = Fleet::running();
+        let before = fleet.begin_update(OnFailure::Rollback);
+        fleet.fall_back(before, is_ready);
+        let row = fleet.state.deployment(&fleet.tenant, &name("shop")).unwrap();
+        let change = v1::AwaitedChange { goal: v1::WaitGoal::Run.into(), ..Default::default() };
+        let text = fleet.view().judge(row, None, &change).verdict.unwrap().text;
+        let runs = fleet.first_row("deployments").ready() == 12;
+        assert!(text.contains("rolled back") && (is_ready || !runs), "{text}");
+        assert_eq!(text.contains("keeps running"), runs, "{text}");
+    }
+}

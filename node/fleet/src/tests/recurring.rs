@@ -339,6 +339,16 @@ fn flapping_link_is_one_case_from_its_first_outage() {
 }
 
 #[test]
+fn a_problem_is_as_old_as_its_present_failure() {
+    let mut fleet = Fleet::running();
+    fleet.play(600 * MINUTE_MS, CRASH);
+    let failed_at = fleet.now.plus_ms(600 * MINUTE_MS);
+    fleet.play(600 * MINUTE_MS, &[(Phase::Failing, Some(("CRASHED", 1)))]);
+    fleet.play(MINUTE_MS, &[(Phase::Starting, None), (Phase::Failing, Some(("CRASHED", 2)))]);
+    assert_eq!(fleet.present_problems()[0].since, api::convert::time_to_proto(failed_at));
+}
+
+#[test]
 fn only_replica_is_critical_also_between_its_crashes() {
     let mut fleet = Fleet::running();
     fleet.crash_thrice();

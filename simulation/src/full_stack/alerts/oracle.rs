@@ -3,7 +3,7 @@
 //! It compares the contacts of hosts with the messages that the receiver has accepted, and uses neither the product's
 //! problems nor its rows of alerts. Times are those since the start of the run.
 
-use model::{Contact, Host, State};
+use model::{AlertSeverity, Contact, Host, State};
 use node::{Alert, Message};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -82,6 +82,8 @@ pub(super) struct AlertOracle {
     due: BTreeSet<Case>,
     /// The cases that each incident has named, with the last time at which they lasted.
     firing: BTreeMap<Incident, BTreeMap<Case, Duration>>,
+    /// The critical incidents of hosts. A host enters and leaves them with the applications that its site lacks.
+    lacking: BTreeSet<Incident>,
     messages: BTreeMap<String, Vec<Alert>>,
 }
 
@@ -100,14 +102,31 @@ impl AlertOracle {
         let incident = (key.clone(), alert.incident.clone());
         if !alert.is_firing() {
             let unknown = || format!("{key} {} is resolved, and does not fire", alert.incident);
-            return self.firing.remove(&incident).map(drop).ok_or_else(unknown);
+            let cases = self.firing.remove(&incident).ok_or_else(unknown)?;
+            if self.lacking.remove(&incident) {
+                // A host that is still away continues as a warning, which has its own time limit.
+                let is_released = |other: &Case| {
+                    cases.contains_key(other)
+                        || other.0 == HOSTS && cases.contains_key(&case(HOSTS, ANY))
+                };
+                self.began.retain(|other, _| !is_released(other));
+                self.due.retain(|other| !is_released(other));
+            }
+            return Ok(());
+        }
+        if key == HOSTS && alert.severity == AlertSeverity::Critical {
+            self.lacking.insert(incident.clone());
         }
         let is_complete = alert.examples.len() >= alert.cases as usize;
         let names = alert.examples.iter().map(String::as_str).chain((!is_complete).then_some(ANY));
         let cases: Vec<Case> = names.map(|name| case(key, name)).collect();
         self.announced.extend(is_of_outages(key).then(|| cases.clone()));
         for named in cases {
-            let mut others = self.firing.iter().filter(|(other, _)| **other != incident);
+            let mut others = self.firing.iter().filter(|(other, _)| {
+                **other != incident
+                    && !self.lacking.contains(*other)
+                    && !self.lacking.contains(&incident)
+            });
             if self.due.contains(&named) && others.any(|(_, cases)| cases.contains_key(&named)) {
                 return Err(format!("the outage of {} has a second incident", named.1));
             }
@@ -197,6 +216,30 @@ mod tests {
             oracle.judge(outages.clone(), now, LIMIT / 3..LIMIT)?;
         }
         Ok(())
+    }
+
+    #[test]
+    fn a_host_may_change_its_severity_and_has_to_be_announced_again() {
+        let (mut oracle, mut outages) = (AlertOracle::default(), Outages::default());
+        outages.add(HOSTS, "h1", true);
+        let alert = |incident: &str, severity| Alert {
+            incident: incident.to_owned(),
+            examples: vec!["h1".to_owned()],
+            severity,
+            ..Alert::new(HOSTS, AlertHealth::Failing, Timestamp(0))
+        };
+        let critical = alert("a", AlertSeverity::Critical);
+        let times = || Duration::ZERO..LIMIT;
+        oracle.judge(outages.clone(), LIMIT, times()).unwrap();
+        oracle.take(&critical, LIMIT).unwrap();
+        assert_eq!(oracle.judge(outages.clone(), LIMIT * 3, times()), Ok(1));
+        oracle.take(&alert("b", AlertSeverity::Warning), LIMIT * 3).unwrap();
+        assert!(oracle.take(&alert("c", AlertSeverity::Warning), LIMIT * 3).is_err());
+        let ended_at = Some(Timestamp(1));
+        oracle.take(&Alert { ended_at, ..alert("b", AlertSeverity::Warning) }, LIMIT * 3).unwrap();
+        oracle.take(&Alert { ended_at, ..critical }, LIMIT * 3).unwrap();
+        assert_eq!(oracle.judge(outages.clone(), LIMIT * 4, times()), Ok(0));
+        assert!(oracle.judge(outages, LIMIT * 6, times()).is_err());
     }
 
     #[test]
