@@ -150,7 +150,11 @@ impl Attempts {
         for (port, outcome) in outcomes {
             // A job itself may refuse, for example on a port that it uses for UDP.
             let has_failed = outcome.is_err_and(|error| {
-                port.is_for_members || error.kind() != ErrorKind::ConnectionRefused
+                port.is_for_members
+                    || !matches!(
+                        error.kind(),
+                        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset
+                    )
             });
             if has_failed {
                 self.failed.insert(port.address);
