@@ -171,6 +171,34 @@ async fn a_rolled_back_update_lists_the_change_that_began_it_hours_ago() {
 }
 
 #[tokio::test]
+async fn a_drain_is_the_closest_cause_of_a_failure_long_after_the_deploy() {
+    let world = World::start().await;
+    world.open_site(0, "early").await;
+    world.node.decide(shop("one")).await;
+    world.settle(false).await;
+    world.pass(3 * 3_600_000);
+    let (tenant, host) = (name("acme"), name("h0"));
+    let (drain, without_data) = (true.into(), false.into());
+    world.user(Command::CordonHost { tenant, host, cordoned: true, drain, without_data }).await;
+    let drained = world.revision();
+    world.open_site(0, "late").await;
+    world.pass(60_000);
+    let jobs = world.state().jobs;
+    let (key, job) = jobs.iter().next().unwrap();
+    world.report(key, &job.placements[0], (true, true)).await;
+
+    let problem = format!("jobs/shop/{}/web/CRASHED", job.workload.spec_revision);
+    let asked = v1::ListChangesRequest {
+        tenant: "acme".into(),
+        problem,
+        page_size: 1,
+        ..Default::default()
+    };
+    let closest = world.changes(asked).await;
+    assert_eq!(Vec::from_iter(closest.iter().map(|change| change.revision)), [drained.0]);
+}
+
+#[tokio::test]
 async fn a_new_resource_has_its_author_and_no_empty_fields() {
     let world = World::start().await;
     let begin = world.revision();
