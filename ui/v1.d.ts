@@ -517,6 +517,7 @@ export type BackupPolicySpec = {
   before_update?: BeforeUpdate;
   saved_host_paths: string[];
   omitted_host_paths: string[];
+  shared_login: boolean;
 };
 
 export type BackupRequest = {
@@ -828,7 +829,7 @@ export type DataLoss = {
 export type DataReview = {
   without_backup: DataReviewFinding[];
   unused: DataReviewFinding[];
-  host_network?: DataReviewFinding;
+  networks: DataReviewFinding[];
   root: DataReviewFinding[];
 };
 
@@ -1033,6 +1034,7 @@ export type DeploymentProgress = {
   verdict?: Verdict;
   data_warning?: string;
   probation?: string;
+  has_copy?: boolean;
 };
 
 export type DeploymentRevision = {
@@ -2317,6 +2319,8 @@ export type Network = {
   publish: { [key: string]: PublishedPort };
   networks: string[];
   disabled: boolean;
+  host_loopback: boolean;
+  host: boolean;
 };
 
 export type NewerJob = {
@@ -2593,6 +2597,7 @@ export type PinRequest = {
   at_revision: number;
   validate_only: boolean;
   request_id: string;
+  allow_removal: RemovalKind[];
 };
 
 export type Place = {
@@ -3006,7 +3011,7 @@ export type Removal = {
   clusters_total: number;
 };
 
-export type RemovalKind = "cluster" | "service" | "volume" | "variable" | "frozen" | "edit";
+export type RemovalKind = "cluster" | "service" | "volume" | "variable" | "frozen" | "edit" | "password";
 
 export type RemoveNodeRequest = {
   node: number;
@@ -3244,6 +3249,7 @@ export type RollbackDeploymentRequest = {
   reason: string;
   with_targets: boolean;
   with_data: boolean;
+  allow_removal: RemovalKind[];
 };
 
 export type RollbackResult = {
