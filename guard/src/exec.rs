@@ -23,12 +23,16 @@ use crate::container::{Container, ContainerFolder, HostFiles};
 use crate::freezer::Freezer;
 use crate::fs_sandbox::FsAccess;
 use crate::host_user::HostUser;
-use crate::init::{CHECK, END_CHECK, InitPlan, KILL, Program, TERM};
+use crate::init::{CHECK, END_CHECK, InitPlan, KILL, TERM};
 use crate::init_process::InitProcess;
 use crate::network::NetworkLink;
 use crate::running_job::{LaunchedJob, RunningJob};
-use crate::spec::{JobSpec, ModuleSpec};
+use crate::spec::JobSpec;
 use crate::state::{Containment, Isolation};
+
+mod program;
+
+use program::program;
 
 /// The job's init process, which owns all others.
 pub(crate) struct ExecJob {
@@ -38,7 +42,8 @@ pub(crate) struct ExecJob {
     cgroup: JobCgroup,
     freezer: Freezer,
     hits: LimitHits,
-    container: Option<(ContainerFolder, HostFiles)>,
+    container: Option<ContainerFolder>,
+    files: Option<HostFiles>,
     network: Option<NetworkLink>,
     hooks: Option<HookServer>,
     /// The plan of the init process as JSON.
@@ -204,8 +209,14 @@ impl ExecJob {
                 (None, None, Some(Container { join, measured, ..container }), network, hooks)
             }
         };
+        let (files, hosts) = match &container {
+            Some(container) => (Some(HostFiles::of(container)), None),
+            None => {
+                HostFiles::of_executable(dir, spec, own_ids.is_none() && user.is_none()).unzip()
+            }
+        };
         let mut plan = InitPlan {
-            fs_access: FsAccess::of(spec),
+            fs_access: FsAccess::of(spec, hosts),
             own_ids,
             user,
             join: cgroup.procs_files(),
@@ -219,10 +230,7 @@ impl ExecJob {
             input: spec.input.clone(),
         };
         let contained = isolation.containment == Containment::PidNamespace;
-        let container = plan
-            .container
-            .as_ref()
-            .map(|container| (ContainerFolder::of(dir), HostFiles::of(container)));
+        let container = plan.container.is_some().then(|| ContainerFolder::of(dir));
         let line = format!("{}\n", serde_json::to_string(&plan)?);
         plan.container.iter_mut().for_each(Container::drop_files);
         let plan = serde_json::to_string(&plan)?;
@@ -234,6 +242,7 @@ impl ExecJob {
             cgroup,
             hits: LimitHits::default(),
             container,
+            files,
             network,
             hooks,
             plan,
@@ -245,39 +254,6 @@ impl ExecJob {
     fn order(&mut self, order: &str) {
         // If the init process has ended, so has the job, and the socket's end reports it.
         drop(self.orders.write_all(format!("{order}\n").as_bytes()));
-    }
-}
-
-fn program(spec: &JobSpec, module: &ModuleSpec) -> Program {
-    let mut env = vec![(
-        "PATH".to_owned(),
-        "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned(),
-    )];
-    if !spec.account.is_empty() {
-        // The user has no other folder of its own.
-        env.push(("HOME".to_owned(), spec.data_dir.display().to_string()));
-    }
-    env.extend(module.env.iter().cloned());
-    if let Some(folder) = &module.static_dir {
-        env.push(("MUSTER_STATIC_DIR".to_owned(), folder.display().to_string()));
-    }
-    env.extend(module.template_variables(|_, folder| folder.display().to_string()));
-    env.push(spec.routes_variable());
-    env.extend(spec.environment(&spec.data_dir.display().to_string()));
-    let (path, mut args) = match module.interpreter.split_first() {
-        Some((program, options)) => {
-            (program.into(), [options, &[module.path.display().to_string()]].concat())
-        }
-        None => (module.path.clone(), Vec::new()),
-    };
-    args.extend(module.args.iter().cloned());
-    Program {
-        module: module.name.clone(),
-        path,
-        args,
-        env,
-        directory: spec.data_dir.clone(),
-        ids: None,
     }
 }
 
@@ -331,13 +307,13 @@ impl RunningJob for ExecJob {
             hooks.finish();
         }
         self.cgroup.remove();
-        if let Some((folder, _)) = &self.container {
+        if let Some(folder) = &self.container {
             folder.release_volumes();
         }
     }
 
     fn follow_host(&mut self, now_ms: u64) -> Result<u64, String> {
-        self.container.as_mut().map_or(Ok(u64::MAX), |(_, files)| files.follow(now_ms))
+        self.files.as_mut().map_or(Ok(u64::MAX), |files| files.follow(now_ms))
     }
 
     fn network(&self) -> Option<BorrowedFd<'_>> {

@@ -68,6 +68,9 @@ pub(crate) struct FsAccess {
     data: BTreeSet<PathBuf>,
     /// Folders that it may read and execute.
     images: BTreeSet<PathBuf>,
+    /// The file that it sees as `/etc/hosts`.
+    #[serde(default)]
+    hosts: Option<PathBuf>,
 }
 
 /// An open file or folder, and the rights that landlock grants below it.
@@ -75,7 +78,7 @@ type Allowed = (File, BitFlags<AccessFs>);
 
 impl FsAccess {
     /// Access to the job's data, the images of its modules, and the routes.
-    pub(crate) fn of(spec: &JobSpec) -> Self {
+    pub(crate) fn of(spec: &JobSpec, hosts: Option<PathBuf>) -> Self {
         // The lease file lies directly in the agent's folder.
         let folder = spec.lease.parent().map(Path::to_owned).unwrap_or_default();
         // Each image is a folder inside the images' folder.
@@ -85,12 +88,17 @@ impl FsAccess {
             (image != module.path).then_some(image)
         };
         let images = spec.modules.iter().filter_map(image).chain([spec.routes_dir()]).collect();
-        Self { folder, data: BTreeSet::from([spec.data_dir.clone()]), images }
+        Self { folder, data: BTreeSet::from([spec.data_dir.clone()]), images, hosts }
     }
 
     /// No access. Used to test what the host supports.
     pub(crate) fn nothing(folder: &Path) -> Self {
-        Self { folder: folder.to_owned(), data: BTreeSet::new(), images: BTreeSet::new() }
+        Self {
+            folder: folder.to_owned(),
+            data: BTreeSet::new(),
+            images: BTreeSet::new(),
+            hosts: None,
+        }
     }
 
     /// Restricts this process and all processes that it starts. Returns the shortfalls. With
@@ -108,6 +116,11 @@ impl FsAccess {
         let mut shortfalls = Vec::new();
         if contained && let Err(error) = mounts.and_then(Mounts::show_own_processes) {
             shortfalls.push(format!("the job sees the host's /proc: {error}"));
+        }
+        if let Some(hosts) = self.hosts.as_deref().filter(|_| mounts.is_ok())
+            && let Err(error) = mount(Some(hosts), "/etc/hosts", NONE, MsFlags::MS_BIND, NONE)
+        {
+            shortfalls.push(format!("the job lacks the site's names in /etc/hosts: {error}"));
         }
         let covered = mounts.map_err(io::Error::from).and_then(|mounts| mounts.cover(self, user));
         if let Some(Err(error)) = own_ids.map(OriginalIds::restore) {
@@ -343,8 +356,9 @@ mod tests {
             folder: "/agent".into(),
             data: paths("/agent/data/acme/0"),
             images: ["/agent/unpacked/ab", "/agent/routes"].map(PathBuf::from).into(),
+            hosts: None,
         };
-        assert_eq!(FsAccess::of(&spec), wanted);
+        assert_eq!(FsAccess::of(&spec, None), wanted);
     }
 
     #[test]

@@ -15,6 +15,8 @@ pub const LAYERS: &str = "layers";
 pub const UNPACKED: &str = "unpacked";
 /// The folder with the routes, in the agent's folder.
 pub const ROUTES: &str = "routes";
+/// The file with the routing table, in that folder.
+pub const ENDPOINTS: &str = "endpoints.json";
 /// The folder in a container's data that it sees as its data folder.
 pub const OWN_DATA: &str = "data";
 /// The folder in a container's data with its unnamed volumes.

@@ -14,7 +14,8 @@
 //! connection tells each of the other's death. The network guard ends after its last container, and stores nothing.
 //!
 //! Read `server` (the process), then `session` (one container), `addresses`, `wiring` with `netlink` and `firewall`, the
-//! relays `tcp`, `udp` and `ping` with `raw` and `packet`, and `resolver` with [`dns`].
+//! relays `tcp`, `udp` and `ping` with `raw` and `packet`, and `resolver` with [`dns`]. `names` leads to the other
+//! applications of the `site`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -36,6 +37,7 @@ pub mod dns;
 mod firewall;
 pub mod lasting;
 mod link;
+mod names;
 mod netlink;
 mod packet;
 mod ping;
@@ -45,6 +47,7 @@ mod resolver;
 mod server;
 mod session;
 mod shortfalls;
+mod site;
 mod tcp;
 mod udp;
 mod wiring;
@@ -55,6 +58,7 @@ pub use ports::HostPort;
 pub(crate) use server::main;
 pub use shortfalls::outdated;
 pub(crate) use shortfalls::try_host;
+pub(crate) use site::Site;
 
 /// Argument of the network guard.
 pub const NETWORK: &str = "--network";
@@ -69,16 +73,28 @@ const NETWORKS: &str = "networks";
 const MEMBERS: &str = "network-members.json";
 /// The file with a JSON list of the IP and MAC addresses of the cluster's hosts, in the agent's folder.
 pub const CLUSTER_ADDRESSES: &str = "cluster-addresses.json";
+/// The file with the [`NetworkKey`], in the agent's folder.
+pub const NETWORK_KEY: &str = "network-key.json";
 /// The address at which containers find their name server, as under Docker.
 pub(crate) const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// Raised when containers gain something from a new network guard. A running one is replaced only for a container that needs that.
-const REVISION: u32 = 2;
+const REVISION: u32 = 3;
 /// The name of the host's network among the [`OrderedMembers`]. Its one member has the ports of all jobs.
 pub const HOST: &str = "host";
 
 const LOCK_ATTEMPTS_MAX: u32 = 2_500;
 const LOCK_RETRY_MS: u64 = 2;
+
+/// The name of this host, and the key with which the network guards of its cluster recognise each other.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NetworkKey {
+    /// The host's name in the routing table.
+    pub host: String,
+    /// The key. It is secret, so this type has no `Debug`.
+    pub key: Vec<u8>,
+}
 
 /// The containers that are ordered on this host, by the name of their network.
 pub type OrderedMembers = BTreeMap<String, Vec<Member>>;
@@ -99,6 +115,9 @@ pub struct Member {
     /// The parts of the network that it is in; empty: all.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     networks: BTreeSet<String>,
+    /// The networks that it shares with other deployments and hosts.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    shared: BTreeSet<String>,
     /// Ports of the host that no container may take as the source of its datagrams.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     host_ports: BTreeSet<u16>,
@@ -123,6 +142,7 @@ impl Member {
             subnet: network.subnet.clone(),
             addresses: network.addresses.clone(),
             networks: network.networks.0.clone(),
+            shared: network.shared.0.clone(),
             host_ports: BTreeSet::new(),
         };
         let name = match process.group.as_ref().filter(|_| !*network.disabled) {
@@ -143,8 +163,9 @@ impl Member {
     /// The member for a migration, which runs beside its application and must not take its names and addresses.
     fn into_guest(mut self) -> Self {
         let subnet = self.addresses.pop_first().filter(|_| self.subnet.is_empty());
-        let (id, networks) = (self.id, self.networks);
-        Self { id, subnet: subnet.unwrap_or(self.subnet), networks, ..Self::default() }
+        let subnet = subnet.unwrap_or(self.subnet);
+        let Self { id, deployment, networks, shared, .. } = self;
+        Self { id, deployment, subnet, networks, shared, ..Self::default() }
     }
 }
 

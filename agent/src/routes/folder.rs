@@ -6,13 +6,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use guard::files::write_with_mode;
-use guard::layout::ROUTES;
+use guard::layout::{ENDPOINTS, ROUTES};
 use model::RoutingTable;
 
 use super::{nginx, traefik};
 use crate::host_files::load;
-
-const ENDPOINTS: &str = "endpoints.json";
 
 /// The folder. Jobs mount it as a whole, so they see files that were replaced.
 pub(crate) struct RouteFolder(PathBuf);

@@ -25,6 +25,7 @@ mod joined;
 mod limits;
 mod members;
 mod mounts;
+mod names;
 mod network;
 mod network_jobs;
 mod pause;
@@ -106,6 +107,9 @@ const TESTS: &[Test] = &tests![
     mounts::devices_work_and_the_hosts_dev_stays_as_it_is,
     mounts::tmpfs_has_its_options_and_limits_are_visible,
     mounts::ulimits_and_dropped_capabilities_hold_for_program_commands_and_probes,
+    names::name_keeps_its_address_and_follows_its_application,
+    names::short_name_leads_to_one_application_and_past_a_silent_copy,
+    names::jobs_in_the_network_of_the_host_find_names_in_hosts,
     network::members_reach_each_other_by_name,
     network::networks_separate_by_name_and_address,
     network::published_ports_lead_inside,

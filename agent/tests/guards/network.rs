@@ -103,7 +103,7 @@ fn network_guards(fixture: &GuardedFixture) -> Vec<u32> {
     marked(&fixture.path("networks/acme+shop+all").display().to_string())
 }
 
-fn assert_echoes(mut stream: &TcpStream) {
+pub(crate) fn assert_echoes(mut stream: &TcpStream) {
     let mut answer = [0; 5];
     stream.write_all(b"again").and_then(|()| stream.read_exact(&mut answer)).unwrap();
     assert_eq!(&answer, b"again");
@@ -115,7 +115,7 @@ fn in_background(work: impl FnOnce() + Send + 'static) {
 }
 
 /// A program of the host that greets with its address.
-fn serve_on_host(address: &'static str) {
+pub(crate) fn serve_on_host(address: &'static str) {
     let (listener, socket) =
         (TcpListener::bind(address).unwrap(), UdpSocket::bind(address).unwrap());
     in_background(move || {
@@ -125,7 +125,7 @@ fn serve_on_host(address: &'static str) {
 }
 
 /// A name server that gives every name the address 198.51.100.`last`.
-fn serve_names(address: &str, last: u8) {
+pub(crate) fn serve_names(address: &str, last: u8) {
     let (listener, socket) =
         (TcpListener::bind((address, 53)).unwrap(), UdpSocket::bind((address, 53)).unwrap());
     let respond = move |query: &[u8]| {

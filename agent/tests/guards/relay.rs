@@ -32,7 +32,7 @@ fn on_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 }
 
 /// A network namespace.
-pub(crate) struct Place(File);
+pub(crate) struct Place(pub(crate) File);
 
 impl Place {
     /// The machine. Its link also gets the packets for .3 to .5, which it ignores, and nobody has .99.

@@ -1,15 +1,18 @@
-//! Files of the host that change while a container runs: its name resolution, and its devices.
+//! Files of the host that change while a job runs: its name resolution, and the devices of a container.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use super::Container;
 use super::name_files::NameFiles;
+use crate::network::Site;
+use crate::spec::JobSpec;
 
 /// Interval between looks at the host's files, in ms.
 const CHECK_EVERY_MS: u64 = 5_000;
 
-/// Follows the host's files for a running container.
+/// Follows the host's files for a running job.
 pub(crate) struct HostFiles {
     names: NameFiles,
     /// Each device with its number at the start.
@@ -26,7 +29,20 @@ impl HostFiles {
         Self { names: NameFiles::of(container), devices: devices.collect(), due_ms: 0 }
     }
 
-    /// Updates the container's copies. Returns when to call again.
+    /// Writes the file that an executable sees as `/etc/hosts`, and returns its path too. Root may want to edit the host's
+    /// file, so it gets a copy only if its settings have a name of the site.
+    pub(crate) fn of_executable(
+        dir: &Path,
+        spec: &JobSpec,
+        is_root: bool,
+    ) -> Option<(Self, PathBuf)> {
+        let site = Some(Site::of(spec)).filter(|site| !is_root || site.is_named_in(spec))?;
+        // A full disk must not keep the job from starting.
+        let (names, path) = NameFiles::of_executable(dir, site).ok()?;
+        Some((Self { names, devices: Vec::new(), due_ms: 0 }, path))
+    }
+
+    /// Updates the job's copies. Returns when to call again.
     ///
     /// # Errors
     /// The container has to restart, because a device came back under another number.

@@ -1,10 +1,11 @@
 //! The files of a container's name resolution: `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf`.
 //!
-//! They follow from the host's files and the container's settings. Without settings they are copies.
+//! They follow from the host's files and the container's settings. Without settings they are copies. In the host's
+//! network, where no name server of muster answers, `hosts` also has the site's names. Executables get that file too.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
-use std::net::Ipv4Addr;
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -13,12 +14,17 @@ use nix::mount::MsFlags;
 
 use super::Container;
 use super::mounts::Mounts;
-use crate::network::{Attachment, RESOLVER};
+use crate::network::{Attachment, RESOLVER, Site};
 
-const NAME_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
+const HOSTS: &str = "hosts";
+const NAME_FILES: [&str; 3] = [HOSTS, "hostname", "resolv.conf"];
 const LOCALHOST: &str = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n";
 /// `::1` is not shared with the host, and some programs use only the first address of `localhost`.
 const SHARED_LOCALHOST: &str = "127.0.0.1 localhost\n::1 ip6-localhost ip6-loopback\n";
+/// The end of each line with a name of the site. It tells them from the lines that a container has added.
+const MARK: &str = " # muster\n";
+/// A `hosts` that a container has made longer is no longer updated.
+const HOSTS_BYTES_MAX: u64 = 4 << 20;
 
 /// The settings of a container that its files depend on.
 #[derive(Default)]
@@ -43,7 +49,7 @@ impl Settings {
     fn text(&self, name: &str) -> Option<String> {
         let of_host = fs::read_to_string(Path::new("/etc").join(name)).ok();
         match name {
-            "hosts" => Some(self.hosts(&of_host.unwrap_or_default())),
+            HOSTS => Some(self.hosts(&of_host.unwrap_or_default())),
             "hostname" => self.hostname.as_ref().map(|name| format!("{name}\n")).or(of_host),
             _ if self.network.is_none() && self.dns == Dns::default() => of_host,
             _ => Some(self.resolv_conf(&of_host.unwrap_or_default())),
@@ -111,12 +117,11 @@ impl Settings {
 impl Container {
     /// Mounts files of the container's own, as Docker does. The guard updates them.
     pub(super) fn mount_name_resolution(&self, root: &Mounts) -> io::Result<()> {
-        let settings = Settings::of(self);
-        for name in NAME_FILES {
+        let files = NameFiles::of(self);
+        for (name, text) in NAME_FILES.into_iter().zip(&files.texts) {
             let (copy, path) = (self.folder.join(name), format!("/etc/{name}"));
             if !self.files.contains_key(&path) {
-                fs::write(&copy, settings.text(name).unwrap_or_default())?;
-                fs::set_permissions(&copy, PermissionsExt::from_mode(0o644))?;
+                files.create(name, text.as_deref().unwrap_or_default())?;
                 root.write(&path, "", 0o644)?;
                 root.bind(&copy, Path::new(&path))?;
                 if self.options.read_only_root {
@@ -128,31 +133,86 @@ impl Container {
     }
 }
 
-/// Keeps the files of a running container in step with the host's.
+/// Keeps the files of a running job in step with the host's, and with the routing table.
 pub(super) struct NameFiles {
     folder: PathBuf,
     settings: Settings,
     /// The texts at the last look. The container's own changes stay until these change.
     texts: [Option<String>; 3],
+    /// `None` in a private network.
+    site: Option<Site>,
 }
 
 impl NameFiles {
-    pub(super) fn of(container: &Container) -> Self {
-        let settings = Settings::of(container);
+    fn new(folder: &Path, settings: Settings, site: Option<Site>) -> Self {
         let texts = NAME_FILES.map(|name| settings.text(name));
-        Self { folder: container.folder.clone(), settings, texts }
+        Self { folder: folder.to_owned(), settings, texts, site }
     }
 
-    /// Updates the container's files.
-    pub(super) fn follow(&mut self) {
-        for (name, known) in NAME_FILES.into_iter().zip(&mut self.texts) {
-            if let Some(text) = self.settings.text(name).filter(|text| known.as_ref() != Some(text))
-                && overwrite(&self.folder.join(name), &text).is_ok()
-            {
-                *known = Some(text);
-            }
+    pub(super) fn of(container: &Container) -> Self {
+        let root = container.routes.parent().filter(|_| container.network.is_none());
+        Self::new(&container.folder, Settings::of(container), root.map(Site::new))
+    }
+
+    /// Creates the `hosts` of an executable in a folder, and returns its path too.
+    pub(super) fn of_executable(folder: &Path, site: Site) -> io::Result<(Self, PathBuf)> {
+        let files = Self::new(folder, Settings::default(), Some(site));
+        files.create(HOSTS, files.texts[0].as_deref().unwrap_or_default())?;
+        Ok((files, folder.join(HOSTS)))
+    }
+
+    fn create(&self, name: &str, text: &str) -> io::Result<()> {
+        let path = self.folder.join(name);
+        fs::write(&path, self.completed(name, text))?;
+        fs::set_permissions(&path, PermissionsExt::from_mode(0o644))
+    }
+
+    /// The text of a file, with the site's names if they belong there.
+    fn completed(&self, name: &str, text: &str) -> String {
+        match self.site.as_ref().filter(|_| name == HOSTS) {
+            Some(site) => with_names(text, &site.table().host_entries(site.host().as_ref())),
+            None => text.to_owned(),
         }
     }
+
+    /// Updates the job's files.
+    pub(super) fn follow(&mut self) {
+        for (index, name) in NAME_FILES.into_iter().enumerate() {
+            if let Some(text) = self.settings.text(name)
+                && self.texts[index].as_ref() != Some(&text)
+                && overwrite(&self.folder.join(name), &self.completed(name, &text)).is_ok()
+            {
+                self.texts[index] = Some(text);
+            }
+        }
+        if self.site.is_some() {
+            // After a failure the next look tries again.
+            drop(self.follow_site());
+        }
+    }
+
+    fn follow_site(&self) -> io::Result<()> {
+        let (path, mut present) = (self.folder.join(HOSTS), String::new());
+        let bytes = File::open(&path)?.take(HOSTS_BYTES_MAX).read_to_string(&mut present)?;
+        let wanted = self.completed(HOSTS, &present);
+        if wanted != present && (bytes as u64) < HOSTS_BYTES_MAX {
+            overwrite(&path, &wanted)?;
+        }
+        Ok(())
+    }
+}
+
+/// Replaces the site's names in the text of a `hosts`. They come last, so that all other lines win.
+fn with_names(hosts: &str, names: &[(IpAddr, String)]) -> String {
+    let mut text: String =
+        hosts.split_inclusive('\n').filter(|line| !line.ends_with(MARK)).collect();
+    for (address, name) in names {
+        if !text.ends_with('\n') {
+            text.push('\n');
+        }
+        text.push_str(&format!("{address} {name}{MARK}"));
+    }
+    text
 }
 
 /// Changes a mounted file in place. It is never empty in between.
@@ -189,6 +249,17 @@ mod tests {
         assert_eq!(
             shared.hosts(of_host),
             format!("{of_host}\n127.0.0.1 host\n2001:db8::7 plc\n127.0.1.1 web\n")
+        );
+    }
+
+    #[test]
+    fn names_of_the_site_change_and_the_lines_of_the_container_stay() {
+        let at = |last| [(IpAddr::from([192, 0, 2, last]), "db.shop.internal".to_owned())];
+        assert_eq!(with_names("127.0.1.1 edge", &[]), "127.0.1.1 edge");
+        let edited = with_names("127.0.1.1 edge", &at(1)) + "10.0.0.1 host.docker.internal\n";
+        assert_eq!(
+            with_names(&edited, &at(2)),
+            "127.0.1.1 edge\n10.0.0.1 host.docker.internal\n192.0.2.2 db.shop.internal # muster\n"
         );
     }
 

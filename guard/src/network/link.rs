@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 
 use super::netlink::needs;
 use super::{
-    Attachment, Greeting, JoinRequest, Member, NETWORK, NETWORKS, REVISION, Refusal, connect,
+    Attachment, Greeting, JoinRequest, Member, NETWORK, NETWORKS, REVISION, Refusal, Site, connect,
     line_of, lock,
 };
 use crate::GUARD;
@@ -62,17 +62,24 @@ impl NetworkLink {
         let found =
             Member::of((&spec.tenant, &spec.deployment), (&spec.app, &spec.slot), &spec.process);
         let Some((name, member)) = found else { return Ok(None) };
-        // A network guard of an earlier release would ignore these settings.
-        let needs_newest = !network.networks.is_empty()
+        // A network guard of an earlier release would ignore these names and settings.
+        let needed = if !network.shared.is_empty() || Site::of(spec).is_named_in(spec) {
+            3
+        } else if !network.networks.is_empty()
             || *network.host_loopback
-            || spec.process.has_cluster_ports();
+            || spec.process.has_cluster_ports()
+        {
+            2
+        } else {
+            0
+        };
         let (stream, Greeting { pid, is_rootless, revision }) =
-            greet_newest(&spec.lease.with_file_name(NETWORKS), &name, needs_newest)?;
+            greet_newest(&spec.lease.with_file_name(NETWORKS), &name, needed)?;
         if is_rootless {
             let namespace = File::open(format!("/proc/{pid}/ns/user")).map_err(unavailable)?;
             setns(namespace, CloneFlags::CLONE_NEWUSER).map_err(unavailable)?;
         }
-        let is_outdated = revision == 0;
+        let is_outdated = revision < REVISION;
         let request = JoinRequest {
             member: if spec.is_task() { member.into_guest() } else { member },
             default_subnet: spec.default_subnet.clone(),
@@ -103,8 +110,8 @@ impl NetworkLink {
 
     /// Once, the line for the job's log if the network guard is of an earlier release.
     pub(crate) fn take_outdated_note(&mut self) -> Option<String> {
-        let note = "muster: the private network hides the addresses of clients and the errors of connections, \
-            as in the earlier release, until you run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`\n";
+        let note = "muster: the private network is of an earlier release, and resolves no name that ends in \
+            .internal until you run `muster stop DEPLOYMENT --wait` and `muster start DEPLOYMENT`\n";
         std::mem::take(&mut self.is_outdated).then(|| note.to_owned())
     }
 
@@ -135,12 +142,8 @@ impl Drop for NetworkLink {
 
 /// Connects to the guard of a network. One of an earlier release is replaced if it has no container. It would otherwise
 /// outlast a restart, because it stays until the connections of its last container have ended.
-/// For a container that `needs_newest` it is replaced in any case, and its containers restart.
-fn greet_newest(
-    networks: &Path,
-    name: &str,
-    needs_newest: bool,
-) -> io::Result<(UnixStream, Greeting)> {
+/// Below the revision that is `needed` it is replaced in any case, and its containers restart.
+fn greet_newest(networks: &Path, name: &str, needed: u32) -> io::Result<(UnixStream, Greeting)> {
     let mut has_looked = false;
     loop {
         let (folder, stream) = reach(networks, name).map_err(unavailable)?;
@@ -157,7 +160,7 @@ fn greet_newest(
             // It has ended, or another guard has replaced it.
             continue;
         }
-        if needs_newest {
+        if greeting.revision < needed {
             // This fails if it has just ended.
             let _ = kill(Pid::from_raw(greeting.pid.cast_signed()), Signal::SIGKILL);
             fs::remove_dir_all(networks.join(name)).map_err(unavailable)?;

@@ -22,6 +22,8 @@ pub(super) struct IcmpError(u8, u8);
 impl IcmpError {
     /// Programs see `ENETUNREACH`, also on a connected UDP socket.
     pub(super) const NETWORK_PROHIBITED: Self = Self(UNREACHABLE, 9);
+    pub(super) const HOST_UNREACHABLE: Self = Self(UNREACHABLE, 1);
+    pub(super) const PORT_UNREACHABLE: Self = Self(UNREACHABLE, 3);
     const FRAGMENTATION_NEEDED: Self = Self(UNREACHABLE, 4);
 
     /// An error that the host has received, if it concerns the container. The host fragments by itself.

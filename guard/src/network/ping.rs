@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::Protocol;
 use nix::sys::socket::{SockProtocol, SockType, setsockopt, sockopt};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
@@ -40,7 +41,17 @@ pub(super) async fn relay_outwards(network: Arc<Network>, raw: Arc<RawSockets>) 
             raw.echo(&request, &request.payload()[6..]);
             continue;
         }
-        let peer = match network.way_out(from, to) {
+        if let Some(key) = network.application_at(*to.ip()) {
+            let peer = storage::lock(&network.peers).get(from.ip()).cloned();
+            if peer.is_some_and(|peer| network.is_serving(&peer, &key)) {
+                raw.echo(&request, &request.payload()[6..]);
+            } else {
+                network.report(&request, Some(IcmpError::HOST_UNREACHABLE), None);
+            }
+            continue;
+        }
+        // Only the ways to a stand-in depend on the protocol.
+        let peer = match network.way_out(from, to, Protocol::Udp) {
             Ok((peer, _)) => peer,
             Err(error) => {
                 network.report(&request, error, None);

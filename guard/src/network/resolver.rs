@@ -1,4 +1,4 @@
-//! The name server of one container. It answers for the names of its network, and forwards other queries unchanged.
+//! The name server of one container. It answers for the names of its network and its site, and forwards other queries unchanged.
 //!
 //! The host's name servers are read for each query and asked from the host's network, where 127.0.0.53 has its meaning.
 //! Those of `dns.servers` are asked from the container's, so they may be the container itself or one of its group.
@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::Protocol;
+use model::{Protocol, internal_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
@@ -108,6 +108,14 @@ impl Resolver {
         let addresses = book.resolve(query.name(), &self.peer.addresses);
         if !addresses.is_empty() {
             return Some(Answer::Addresses(addresses));
+        }
+        let application = query.reversed_address().and_then(|ip| self.network.application_at(ip));
+        if let Some(key) = application {
+            let name = internal_name(&key).filter(|_| self.network.is_serving(&self.peer, &key));
+            return Some(name.map_or(Answer::Unknown, Answer::Name));
+        }
+        if let Some(answer) = self.network.resolve_name(&book, &self.peer, query.name()) {
+            return Some(answer);
         }
         // Not a failure, which clients would repeat until their timeout.
         (self.peer.is_internal && self.peer.name_servers.is_empty()).then_some(Answer::Unknown)

@@ -6,17 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, BufReader};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use caps::{CapSet, Capability};
+use model::Protocol;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
@@ -25,9 +26,11 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::addresses::AddressBook;
+use super::names::{StandIns, Target};
 use super::packet::{IcmpError, Packet};
 use super::raw::RawSockets;
 use super::session::{self, Peer};
+use super::site::{AgentFile, Site};
 use super::tcp::{self, Pipes};
 use super::wiring::Wiring;
 use super::{CLUSTER_ADDRESSES, MEMBERS, OrderedMembers, Refusal, USE_HOST, lock, ping, udp};
@@ -52,8 +55,12 @@ pub(super) struct Network {
     /// Locked for the whole admission of a container.
     pub(super) wiring: Arc<tokio::sync::Mutex<Wiring>>,
     pub(super) book: Mutex<AddressBook>,
-    /// The agent's file of members, and the version that was read. That stays open, so no other gets its inode.
-    members: (PathBuf, Mutex<Option<File>>),
+    /// The agent's file of members.
+    members: AgentFile,
+    pub(super) site: Site,
+    pub(super) stand_ins: Mutex<StandIns>,
+    /// Counts the connections to stand-ins, to spread them over the replicas.
+    pub(super) turn: AtomicUsize,
     /// The containers by address, also those that have just ended.
     pub(super) peers: Mutex<BTreeMap<Ipv4Addr, Arc<Peer>>>,
     /// The ports of this host that jobs need, from the same file as the members.
@@ -150,7 +157,10 @@ impl Network {
             namespace: Arc::new(namespace),
             wiring: Arc::new(wiring.into()),
             book: Mutex::default(),
-            members: (root.join(MEMBERS), Mutex::default()),
+            members: AgentFile::new(root.join(MEMBERS)),
+            site: Site::new(root),
+            stand_ins: Mutex::default(),
+            turn: AtomicUsize::new(0),
             peers: Mutex::default(),
             job_ports: Mutex::default(),
             pipes: Pipes::default(),
@@ -166,20 +176,14 @@ impl Network {
 
     /// The address book, with the members that the agent has ordered last.
     pub(super) fn current_book(&self) -> MutexGuard<'_, AddressBook> {
-        let (mut book, mut known) = (storage::lock(&self.book), storage::lock(&self.members.1));
-        let inode = |file: &File| file.metadata().ok().map(|found| found.ino());
-        match File::open(&self.members.0) {
-            Ok(file) if known.as_ref().and_then(inode) != inode(&file) => {
-                if let Ok(mut all) =
-                    serde_json::from_reader::<_, OrderedMembers>(BufReader::new(&file))
-                {
-                    let ports = all.values().flatten().flat_map(|member| &member.host_ports);
-                    *storage::lock(&self.job_ports) = ports.copied().collect();
-                    book.set_ordered(all.remove(&self.name).unwrap_or_default());
-                }
-                *known = Some(file);
+        let mut book = storage::lock(&self.book);
+        match self.members.read_changed::<OrderedMembers>() {
+            Some(Ok(mut all)) => {
+                let ports = all.values().flatten().flat_map(|member| &member.host_ports);
+                *storage::lock(&self.job_ports) = ports.copied().collect();
+                book.set_ordered(all.remove(&self.name).unwrap_or_default());
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound && known.take().is_some() => {
+            Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
                 book.set_ordered(Vec::new());
             }
             _ => {}
@@ -190,7 +194,8 @@ impl Network {
     /// Whether a client is a host of the cluster. The list of IP addresses goes stale without the uplink, so the MAC
     /// address of a neighbour counts too. The kernel has just used it for the handshake.
     pub(super) fn is_of_cluster(&self, ip: IpAddr) -> bool {
-        let text = fs::read(self.members.0.with_file_name(CLUSTER_ADDRESSES)).unwrap_or_default();
+        let text =
+            fs::read(self.members.path.with_file_name(CLUSTER_ADDRESSES)).unwrap_or_default();
         let all: Vec<String> = serde_json::from_slice(&text).unwrap_or_default();
         all.iter().any(|address| address.parse::<IpAddr>() == Ok(ip))
             || mac_address(ip).is_some_and(|mac| all.contains(&mac))
@@ -215,17 +220,23 @@ impl Network {
         &self,
         from: SocketAddrV4,
         to: SocketAddrV4,
-    ) -> Result<(Arc<Peer>, Vec<SocketAddr>), Option<IcmpError>> {
+        protocol: Protocol,
+    ) -> Result<(Arc<Peer>, Vec<Target>), Option<IcmpError>> {
         let peer = storage::lock(&self.peers).get(from.ip()).ok_or(None)?.clone();
         let is_gateway = storage::lock(&self.book).is_gateway(*to.ip());
         if !is_gateway && !self.is_outside(*to.ip()) {
             return Err(None);
         }
+        if let Some(key) = self.application_at(*to.ip()).filter(|_| !is_gateway) {
+            let targets = self.targets(&peer, &key, protocol, to.port());
+            return Ok((peer, targets));
+        }
         if peer.is_internal {
             return Err(Some(IcmpError::NETWORK_PROHIBITED));
         }
         let addresses = if is_gateway { host_addresses() } else { vec![*to.ip()] };
-        Ok((peer, addresses.into_iter().map(|ip| (ip, to.port()).into()).collect()))
+        let target = |ip: Ipv4Addr| Target { address: (ip, to.port()).into(), named: None };
+        Ok((peer, addresses.into_iter().map(target).collect()))
     }
 
     /// Whether an address means the same single machine to the host and to the containers.

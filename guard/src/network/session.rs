@@ -31,7 +31,7 @@ const CONNECTIONS_MAX: u32 = 16_384;
 /// Echo requests of one container that wait for a reply.
 const PINGS_MAX: usize = 1_024;
 /// More than there are topics of notes.
-const NOTES_MAX: usize = 8;
+const NOTES_MAX: usize = 16;
 const REQUEST_BYTES_MAX: u64 = 1 << 20;
 const REQUEST_MAX: Duration = Duration::from_secs(60);
 /// Attempts to take over the name and the ports of a container whose end has not been seen yet.
@@ -44,6 +44,11 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// A container, as the relays see it.
 pub(super) struct Peer {
+    pub(super) deployment: String,
+    /// Its application and slot.
+    pub(super) id: String,
+    /// The networks that it shares with other deployments and hosts.
+    pub(super) shared: BTreeSet<String>,
     pub(super) addresses: Vec<Address>,
     /// The address to which its published ports lead.
     pub(super) address: Ipv4Addr,
@@ -201,6 +206,9 @@ async fn admit(network: &Arc<Network>, request: &JoinRequest, number: u64) -> io
     let gateways = storage::lock(&network.book).gateways();
     let (to_log, notes) = mpsc::channel(NOTES_MAX);
     let peer = Arc::new(Peer {
+        deployment: request.member.deployment.clone(),
+        id: request.member.id.clone(),
+        shared: request.member.shared.clone(),
         address: addresses.first().map_or(gateway, |first| first.ip),
         gateway,
         addresses,
@@ -221,8 +229,9 @@ async fn admit(network: &Arc<Network>, request: &JoinRequest, number: u64) -> io
             "connections to unreachable ports open, and ping does not leave the private network";
         peer.note("raw", || format!("{text}: the relay has no raw sockets: {error}"));
     }
-    // An internal container needs a route to the clients of its ports. The relay rejects whatever else it sends there.
-    let gateway = (!request.is_internal || !ports.is_empty()).then_some(gateway);
+    // An internal container needs a route to its clients and its shared networks. The relay rejects all else that it sends there.
+    let has_route = !request.is_internal || !ports.is_empty() || !peer.shared.is_empty();
+    let gateway = has_route.then_some(gateway);
     let (wired, networks) = (peer.clone(), request.member.networks.clone());
     let is_disabled = request.is_disabled;
     let connect = move || {
@@ -288,6 +297,9 @@ fn publish(
     for (port, socket) in ports {
         let (network, peer) = (network.clone(), peer.clone());
         match port.protocol {
+            Protocol::Tcp if port.target == 0 => {
+                listeners.spawn(tcp::serve_members(network, peer, tcp::listener(socket)?))
+            }
             Protocol::Tcp => {
                 listeners.spawn(tcp::relay_inwards(network, peer, tcp::listener(socket)?, port))
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use caps::{CapSet, Capability};
 
 use super::netlink::TcpState;
-use super::{Greeting, NETWORKS, connect, link, ping};
+use super::{Greeting, NETWORKS, REVISION, connect, link, ping};
 
 const GREETING_MAX: Duration = Duration::from_secs(1);
 
@@ -36,12 +36,12 @@ pub(crate) fn try_host() -> Vec<String> {
     shortfalls.into_iter().map(str::to_owned).collect()
 }
 
-/// The networks below an agent's folder whose guard is too old to show the addresses of clients, as `TENANT+DEPLOYMENT+GROUP`.
+/// The networks below an agent's folder whose guard is too old to resolve the site's names, as `TENANT+DEPLOYMENT+GROUP`.
 pub fn outdated(root: &Path) -> Vec<String> {
     let is_outdated = |folder: &Path| {
         let stream = connect(&File::open(folder).ok()?).ok()??;
         stream.set_read_timeout(Some(GREETING_MAX)).ok()?;
-        Some(link::answer::<Greeting>(&stream).ok()?.revision == 0)
+        Some(link::answer::<Greeting>(&stream).ok()?.revision < REVISION)
     };
     let all = fs::read_dir(root.join(NETWORKS)).into_iter().flatten().flatten();
     let outdated = all.filter(|entry| is_outdated(&entry.path()) == Some(true));

@@ -27,8 +27,8 @@ pub(super) fn check(section: &mut Section, data: &Path) {
         section.warning(
             "networks",
             &format!(
-                "the group {group} of {tenant}/{deployment} has the relay of an earlier release, which hides \
-                 the addresses of clients and the errors of connections"
+                "the group {group} of {tenant}/{deployment} has the relay of an earlier release, which resolves \
+                 no name that ends in .internal"
             ),
             &format!(
                 "reboot the host, or run `muster stop {deployment} --wait` and `muster start {deployment}`, both with \

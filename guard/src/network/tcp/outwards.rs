@@ -12,9 +12,12 @@ use std::time::Duration;
 use model::Protocol;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use super::members::{self, Call};
 use super::{Direction, Owner, accept, connect, relay, reset_on_close};
+use crate::network::names::{Named, Target};
 use crate::network::packet::{IcmpError, Syn};
 use crate::network::ports::new_socket;
 use crate::network::raw::RawSockets;
@@ -22,6 +25,10 @@ use crate::network::server::Network;
 
 /// Time for a client to retransmit its first SYN, and to complete the handshake.
 const CLIENT_MAX: Duration = Duration::from_secs(3);
+/// The next target is tried too after this time.
+const NEXT_TARGET_AFTER: Duration = Duration::from_secs(1);
+/// Time for a copy of an application to accept. It is on the same site.
+const COPY_MAX: Duration = Duration::from_secs(5);
 
 /// The SYN of an attempt or a connection. It stays known, because a retransmission may be read after the handshake.
 struct Held {
@@ -56,11 +63,20 @@ pub(crate) async fn relay_outwards(network: Arc<Network>, listener: TcpListener)
             storage::lock(&held.0).get_mut(&(from, to)).and_then(|syn| syn.accepted.take());
         if let Some(attempt) = attempt {
             drop(attempt.send(client));
-        } else if let Ok((peer, targets)) = network.way_out(from, to)
+        } else if let Ok((peer, targets)) = network.way_out(from, to, Protocol::Tcp)
             && let Some(owner) = Owner::new(peer, Direction::Outward)
         {
             // Without raw sockets, a failure can only reset the connection.
-            tokio::spawn(relay(network.clone(), owner, client, connect_any(targets)));
+            let (network, mut is_gone) = (network.clone(), owner.peer.is_gone.subscribe());
+            tokio::spawn(async move {
+                let connected = tokio::select! {
+                    connected = connect_any(&network, targets) => connected.ok(),
+                    _ = is_gone.wait_for(|is_gone| *is_gone) => None,
+                };
+                if let Some((server, target)) = connected {
+                    relay_to(&network, owner, client, server, &target).await;
+                }
+            });
         }
     }
 }
@@ -72,7 +88,7 @@ impl HeldSyns {
         if let Some(held) = table.get(&ends).filter(|held| held.sequence == sequence) {
             return held.retransmitted.notify_one();
         }
-        let (peer, targets) = match network.way_out(ends.0, ends.1) {
+        let (peer, targets) = match network.way_out(ends.0, ends.1, Protocol::Tcp) {
             Ok(way) => way,
             Err(error) => return network.report(syn.packet(), error, None),
         };
@@ -83,9 +99,9 @@ impl HeldSyns {
         table.insert(ends, Held { sequence, retransmitted: retransmitted.clone(), accepted });
         let (all, network, raw) = (self.clone(), network.clone(), raw.clone());
         tokio::spawn(async move {
-            let established = establish(&raw, (syn, targets), &retransmitted, client).await;
-            if let Some((client, server)) = established {
-                relay(network, owner, client, async { Ok(server) }).await;
+            let established = establish(&network, &raw, syn, targets, &retransmitted, client).await;
+            if let Some((client, server, target)) = established {
+                relay_to(&network, owner, client, server, &target).await;
             }
             let mut table = storage::lock(&all.0);
             // A later connection may have the same ports.
@@ -96,25 +112,41 @@ impl HeldSyns {
     }
 }
 
+/// Runs a connection to its end, or resets both sides when its copy has left the routing table.
+async fn relay_to(
+    network: &Arc<Network>,
+    owner: Owner,
+    client: TcpStream,
+    server: TcpStream,
+    target: &Target,
+) {
+    tokio::select! {
+        () = relay(network.clone(), owner, client, async { Ok(server) }) => {}
+        () = network.departure(target) => {}
+    }
+}
+
 /// Connects to the server, and then accepts the client.
 async fn establish(
+    network: &Arc<Network>,
     raw: &RawSockets,
-    (syn, targets): (Syn, Vec<SocketAddr>),
+    syn: Syn,
+    targets: Vec<Target>,
     retransmitted: &Notify,
     mut client: oneshot::Receiver<TcpStream>,
-) -> Option<(TcpStream, TcpStream)> {
+) -> Option<(TcpStream, TcpStream, Target)> {
     let connected = tokio::select! {
-        connected = connect_any(targets) => connected,
+        connected = connect_any(network, targets) => connected,
         () = abandoned(retransmitted) => return None,
         _ = &mut client => return None,
     };
-    let server = connected.inspect_err(|error| refuse(raw, &syn, error)).ok()?;
+    let (server, target) = connected.inspect_err(|error| refuse(raw, &syn, error)).ok()?;
     reset_on_close(&server, true);
     loop {
         raw.admit(&syn);
         tokio::select! {
             biased;
-            client = &mut client => return Some((client.ok()?, server)),
+            client = &mut client => return Some((client.ok()?, server, target)),
             again = timeout(CLIENT_MAX, retransmitted.notified()) => again.ok()?,
         }
     }
@@ -136,12 +168,46 @@ async fn abandoned(retransmitted: &Notify) {
     while timeout(began.elapsed() * 5 / 4 + CLIENT_MAX, retransmitted.notified()).await.is_ok() {}
 }
 
-async fn connect_any(targets: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut connected = Err(io::ErrorKind::ConnectionRefused.into());
-    for target in targets {
-        if connected.is_err() {
-            connected = connect(new_socket(target.ip(), Protocol::Tcp)?, target).await;
+/// The first target that accepts. A slow one can still do so after the next was tried.
+async fn connect_any(
+    network: &Arc<Network>,
+    targets: Vec<Target>,
+) -> io::Result<(TcpStream, Target)> {
+    let (mut targets, mut attempts) = (targets.into_iter(), JoinSet::new());
+    let mut failure = io::Error::from(io::ErrorKind::ConnectionRefused);
+    loop {
+        if let Some(target) = targets.next() {
+            let network = network.clone();
+            attempts.spawn(async move {
+                let connected = attempt(&network, &target).await;
+                connected.map(|server| (server, target))
+            });
+        }
+        match timeout(NEXT_TARGET_AFTER, attempts.join_next()).await {
+            Ok(Some(Ok(Ok(connected)))) => return Ok(connected),
+            Ok(Some(Ok(Err(error)))) => failure = error,
+            Ok(None) => return Err(failure),
+            Ok(Some(Err(_))) | Err(_) => {}
         }
     }
-    connected
+}
+
+async fn attempt(network: &Network, target: &Target) -> io::Result<TcpStream> {
+    let socket = new_socket(target.address.ip(), Protocol::Tcp)?;
+    let Some(Named { key, port, way }) = &target.named else {
+        return connect(socket, target.address).await;
+    };
+    let connected = async {
+        let mut server = connect(socket, target.address).await?;
+        if let Some(shared) = &way.network {
+            let copy = format!("{key}/{}", way.slot);
+            let call = Call { network: shared.clone(), target: copy, port: *port };
+            let secret = network.site.key();
+            members::call(&mut server, &secret.key, &call).await?;
+        }
+        Ok::<_, io::Error>(server)
+    };
+    // Not silence, because the client's next attempt may find another copy.
+    let server = timeout(COPY_MAX, connected).await.ok().and_then(Result::ok);
+    server.ok_or_else(|| io::ErrorKind::ConnectionRefused.into())
 }

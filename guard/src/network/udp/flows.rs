@@ -29,7 +29,7 @@ const FLOWS_MAX: usize = 2_048;
 const IDLE_MS_MAX: u64 = 180_000;
 /// The same for DNS, where each query is a flow.
 const DNS_IDLE_MS_MAX: u64 = 15_000;
-/// A flow to the gateway asks at most this often whether the host still has its address.
+/// A flow to the gateway or a stand-in asks at most this often whether it still has the right address.
 const ADDRESS_CHECK_MS: u64 = 1_000;
 /// Lower source ports are not kept. A service of the host could not start while a flow has its port.
 const KEPT_PORT_MIN: u16 = 1_024;
@@ -92,10 +92,10 @@ pub(crate) async fn relay_outwards(network: Arc<Network>, diverted: UdpSocket) {
         let (SocketAddr::V4(from), SocketAddr::V4(to)) = (ends.client, ends.asked) else {
             continue;
         };
-        let error = match network.way_out(from, to) {
+        let error = match network.way_out(from, to, Protocol::Udp) {
+            Ok((_, targets)) if targets.is_empty() => Some(IcmpError::PORT_UNREACHABLE),
             Ok((peer, targets)) => {
-                let Some(remote) = targets.first() else { continue };
-                let sent = send_first(&network, &peer, (from, to), *remote, &data).await;
+                let sent = send_first(&network, &peer, (from, to), targets[0].address, &data).await;
                 sent.err().as_ref().and_then(IcmpError::of)
             }
             Err(error) => error,
@@ -258,13 +258,19 @@ impl Path {
             .or_else(|_| send_from(&outer, data, second, self.remote))
     }
 
-    /// Sends on what the container sends. Returns if that is for the host, at an address which it has lost.
-    async fn follow(&self, network: &Weak<Network>, is_for_host: bool) {
+    /// Whether an outward flow leads to an address that the host has lost, or to a copy that no longer serves.
+    fn is_outdated(&self, network: &Network) -> bool {
+        let way = network.way_out(self.container, self.outside, Protocol::Udp);
+        !way.is_ok_and(|(_, targets)| targets.iter().any(|target| target.address == self.remote))
+    }
+
+    /// Sends on what the container sends. Returns if the relay has chosen the destination, and that is outdated.
+    async fn follow(&self, network: &Weak<Network>, is_chosen: bool) {
         let mut checked_at_ms = boottime_ms();
         loop {
             let (data, _) = next(&self.inner).await;
-            if is_for_host && boottime_ms() >= checked_at_ms + ADDRESS_CHECK_MS {
-                if !host_addresses().into_iter().any(|own| own == self.remote.ip()) {
+            if is_chosen && boottime_ms() >= checked_at_ms + ADDRESS_CHECK_MS {
+                if network.upgrade().is_none_or(|network| self.is_outdated(&network)) {
                     return;
                 }
                 checked_at_ms = boottime_ms();
@@ -299,6 +305,12 @@ pub(crate) struct Flows(Arc<Mutex<BTreeMap<Ends, Flow>>>);
 impl Flows {
     pub(crate) fn clear(&self) {
         storage::lock(&self.0).clear();
+    }
+
+    /// Ends the outward flows to copies that no longer serve. Their next datagrams choose another.
+    pub(in crate::network) fn drop_outdated(&self, network: &Network) {
+        storage::lock(&self.0)
+            .retain(|ends, flow| flow.path.remote == ends.asked || !flow.path.is_outdated(network));
     }
 
     /// Ends the flows that have this port of the host. Their next datagrams get another.
@@ -339,11 +351,11 @@ impl Flows {
         }
         let path = Arc::new(path);
         let (own, flows) = (path.clone(), self.clone());
-        let is_for_host = outlet.is_some() && path.remote != ends.asked;
+        let is_chosen = outlet.is_some() && path.remote != ends.asked;
         let idle_ms = if ends.asked.port() == dns::PORT { DNS_IDLE_MS_MAX } else { IDLE_MS_MAX };
         let task = Task::spawn(async move {
             tokio::select! {
-                () = own.follow(&network, is_for_host) => {}
+                () = own.follow(&network, is_chosen) => {}
                 () = own.silence(idle_ms) => {}
             }
             storage::lock(&flows.0).remove(&ends);
