@@ -191,7 +191,7 @@ pub struct Job {
     pub progress_deadline_ms: Added<1631, Option<u64>>,
     /// Its failures so far; `None` before the first.
     pub failures: Added<1600, Option<Box<crate::JobFailures>>>,
-    /// The end of its last stable run. A present failure began no earlier.
+    /// The end of its last stable run without an error. A present failure began no earlier.
     pub ran_until: Added<1894, Option<Timestamp>>,
 }
 

@@ -136,7 +136,9 @@ impl Job {
         context: &Context,
     ) {
         let now = context.time;
-        let ends_run = before.stable && is_well(before) && !is_well(after);
+        // Some errors, such as a lost address, leave the program running.
+        let is_new_error = before.error.is_none() && after.error.is_some();
+        let ends_run = before.stable && is_well(before) && (!is_well(after) || is_new_error);
         if ends_run && !context.is_before(18) {
             self.ran_until.0 = Some(now);
         }
