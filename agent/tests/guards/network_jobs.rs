@@ -11,11 +11,11 @@ use nix::sys::socket::{
 /// Timeout for an answer that has to come.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Serves the ports 53 and 80 of all addresses, with the host name as its greeting.
-pub(crate) fn serve() {
+/// Serves ports of all addresses, with the host name as its greeting.
+pub(crate) fn serve(ports: &[u16]) {
     let name = &nix::unistd::gethostname().unwrap().into_string().unwrap();
     std::thread::scope(|scope| {
-        for port in [53, 80] {
+        for &port in ports {
             let listener = TcpListener::bind(("0.0.0.0", port)).unwrap();
             let socket = UdpSocket::bind(("0.0.0.0", port)).unwrap();
             scope.spawn(move || greet_datagrams(&socket, name));

@@ -69,6 +69,9 @@ impl Place {
     async fn sharing_loopback(fixture: &GuardedFixture, app: &str, number: u16) -> Self {
         let network = Network { host_loopback: true.into(), ..Network::default() };
         let (mut spec, protocol) = (server(fixture, app, network), model::Protocol::Tcp);
+        // Two of them cannot both listen on port 53.
+        spec.modules =
+            crate::container::job(fixture, &["serve-http"], json!({"User": "web"})).modules;
         spec.published =
             vec![HostPort { address: None, number, target: 80, protocol, cluster_only: true }];
         let guard = up(fixture, app, spec).await.guard_pid;

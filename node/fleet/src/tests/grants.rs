@@ -75,7 +75,7 @@ fn project_with_joined_networks_is_named() {
     let finding = |fleet: &Fleet| {
         crate::FleetView::new(&fleet.state, &tenant, fleet.now).joined_networks_finding()
     };
-    let mut marked = draft("shop");
+    let mut marked = draft("till");
     marked.annotations.insert(model::JOINED_NETWORKS_ANNOTATION.to_owned(), "true".to_owned());
     fleet.user(Command::ApplyPackage {
         catalog: Default::default(),
@@ -86,8 +86,8 @@ fn project_with_joined_networks_is_named() {
     });
     fleet.user(deployment("acme", "cam", spec("cam", "c01")));
     assert_eq!(finding(&fleet), None);
-    fleet.user(deployment("acme", "shop", spec("shop", "c01")));
-    assert!(finding(&fleet).unwrap().text.ends_with(": shop"));
+    fleet.user(deployment("acme", "till", spec("till", "c01")));
+    assert!(finding(&fleet).unwrap().text.ends_with(": till"));
 }
 
 #[test]

@@ -85,10 +85,14 @@ fn wait_promises_a_fallback_only_where_there_is_one() {
     let line = sites.probation_line(WaitGoal::Update, "");
     assert!(line.contains("no probation on host h01"), "{line}");
 
+    // An unprivileged executable changes only under an agent that can drop root.
+    connect(&mut sites.fleet, 1, 18);
     sites.pin(&request("c01", true)).unwrap();
     sites.come_to_rest();
+    connect(&mut sites.fleet, 1, 17);
     assert_eq!(sites.probation_line(WaitGoal::Pin, "c01"), "");
     assert!(!sites.probation_line(WaitGoal::Update, "").contains("h01"));
+    connect(&mut sites.fleet, 1, 18);
     sites.roll_back(0, false).unwrap();
     sites.come_to_rest();
     assert_eq!(sites.probation_line(WaitGoal::Update, ""), "");
