@@ -201,6 +201,8 @@ struct AgentLoop<D: Disk> {
     network_members: Option<guard::network::OrderedMembers>,
     /// The addresses of the cluster's hosts, until they are on the disk.
     unsaved_cluster_addresses: Vec<String>,
+    /// The text of the file with the key of the shared networks, until it is on the disk.
+    unsaved_network_key: Vec<u8>,
     certificates: certificates::Certificates,
     machine: machine::MachineWork,
     peers: peers::PeerWork,
@@ -264,6 +266,7 @@ impl<D: Disk> AgentLoop<D> {
             routes_untold: None,
             network_members: None,
             unsaved_cluster_addresses: Vec::new(),
+            unsaved_network_key: Vec::new(),
             certificates: Default::default(),
             routes: HostRoutes::new(deps.host.clone(), deps.driver.saved_routes()),
             volumes: volumes::VolumeSync::new(deps.volumes.clone(), deps.tenant.clone()),

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use api::v1::{self, RestoreStep, restore_report::State};
-use model::{BackupCause, Revision};
+use model::{BackupCause, Name, Revision};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::steps::load_program;
@@ -91,6 +91,15 @@ impl SavedRestore {
     /// Whether the deployment's data may be about to change, so that it gets no backup.
     pub(super) fn is_open(&self) -> bool {
         self.is_ordered && self.id > self.done_id
+    }
+
+    /// Whether the volumes of an application were emptied for a dump that is not loaded. Without notes, that may be any.
+    pub(super) fn awaits_dump(&self, application: &Name) -> bool {
+        let server =
+            self.chosen.as_ref().and_then(|chosen| chosen.record.dump_application.as_ref());
+        self.is_open()
+            && matches!(self.stage, Stage::Emptied | Stage::Loading | Stage::Broken(_))
+            && server.is_none_or(|server| server == application)
     }
 
     pub(super) fn follow(&mut self, order: &v1::RestoreOrder) {
@@ -208,5 +217,25 @@ fn with_remedy(error: &BackupError) -> String {
         BackupCause::Damaged => format!("{failure}; `muster backup list` shows the other backups"),
         BackupCause::NoSpace => format!("{error}; make room on the host's disk"),
         cause => format!("{failure}; {}", cause.remedy()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_gets_no_callers_until_its_dump_is_loaded() {
+        let db = Name::new("db").unwrap();
+        let mut saved = SavedRestore { id: 7, is_ordered: true, ..SavedRestore::default() };
+        assert!(!saved.awaits_dump(&db));
+        for stage in [Stage::Emptied, Stage::Loading, Stage::Broken("half".to_owned())] {
+            saved.stage = stage;
+            assert!(saved.awaits_dump(&db));
+        }
+        let mut cancelled = saved.clone();
+        cancelled.cancel();
+        saved.finish();
+        assert!(!saved.awaits_dump(&db) && !cancelled.awaits_dump(&db));
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::v1::{self, agent_message::Message};
 use futures::future::BoxFuture;
 use model::retry::Backoff;
-use model::{BackupCause, BackupOrder, Name};
+use model::{BackupCause, BackupOrder, JobKey, Name};
 use storage::Disk;
 use tokio::time::Instant;
 
@@ -141,6 +141,13 @@ impl<D: Disk> BackupRunner<D> {
     pub(super) fn stopped_for_restores(&self) -> impl Iterator<Item = &DataUsers> {
         let all = self.restores.iter().filter(|(_, open)| open.stops_jobs());
         all.filter_map(|(key, _)| self.users.get(key))
+    }
+
+    /// Whether the application `lead` of a job's deployment lacks all or a part of its dump. The journal says so, because
+    /// an agent that starts without its uplink has no orders for restores.
+    pub(crate) fn awaits_dump(&self, job: &JobKey, lead: &Name) -> bool {
+        let saved = self.journal.restores.get(&(job.deployment.clone(), job.cluster.clone()));
+        saved.is_some_and(|saved| saved.awaits_dump(lead))
     }
 
     fn next_step(&self, key: &Key) -> Option<Step> {

@@ -46,6 +46,14 @@ impl<D: Disk> AgentLoop<D> {
         Ok(Some(self.backups.insert(runner.await?).history()))
     }
 
+    /// Whether a job runs only for the load of a dump, so that no caller may reach it yet.
+    pub(super) fn awaits_dump(&self, key: &model::JobKey) -> bool {
+        let workload = self.log.state().job(key).and_then(|job| job.present_workload());
+        let lead =
+            workload.map_or(&key.application, |workload| workload.process.lead(&key.application));
+        self.backups.as_ref().is_some_and(|runner| runner.awaits_dump(key, lead))
+    }
+
     /// Begins due work. Returns the earlier of `wake_at` and the time of more work.
     pub(super) async fn advance_backups(&mut self, wake_at: Instant) -> Instant {
         let Some(runner) = &mut self.backups else { return wake_at };

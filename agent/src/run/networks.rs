@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use api::v1;
-use guard::network::{CLUSTER_ADDRESSES, HOST, HostPort, Member, OrderedMembers};
+use guard::network::{
+    CLUSTER_ADDRESSES, HOST, HostPort, Member, NETWORK_KEY, NetworkKey, OrderedMembers,
+};
 use model::Protocol;
 use storage::Disk;
 
@@ -12,7 +14,7 @@ use super::AgentLoop;
 const ADDRESSES_BYTES_MAX: u64 = 1 << 20;
 
 impl<D: Disk> AgentLoop<D> {
-    /// Takes the addresses that cluster-only ports accept.
+    /// Takes the addresses that cluster-only ports accept, and the key that comes with them.
     pub(super) async fn accept_cluster_addresses(&mut self, machine: &v1::MachineOrders) {
         let mut addresses = machine.cluster_addresses.clone();
         if machine.keeps_addresses {
@@ -24,6 +26,7 @@ impl<D: Disk> AgentLoop<D> {
             addresses.dedup();
         }
         self.unsaved_cluster_addresses = addresses;
+        self.accept_network_key(&machine.network_key).await;
     }
 
     /// Saves the addresses that cluster-only ports accept. They outlast a reboot, because a site may start without its
@@ -38,10 +41,34 @@ impl<D: Disk> AgentLoop<D> {
         }
     }
 
+    /// Takes the key of the shared networks. Without one in the orders, the saved one stays.
+    async fn accept_network_key(&mut self, key: &[u8]) {
+        if key.is_empty() {
+            return;
+        }
+        let key = NetworkKey { host: self.deps.host.to_string(), key: key.to_vec() };
+        let text = serde_json::json!(key).to_string().into_bytes();
+        let path = self.config.data.join(NETWORK_KEY);
+        let saved = self.deps.disk.read_file(&path, ADDRESSES_BYTES_MAX).await.unwrap_or_default();
+        self.unsaved_network_key = if saved[..] == text[..] { Vec::new() } else { text };
+    }
+
+    async fn save_network_key(&mut self) {
+        let path = self.config.data.join(NETWORK_KEY);
+        match self.deps.disk.replace_file(&path, self.unsaved_network_key.clone().into()).await {
+            Ok(()) => self.unsaved_network_key.clear(),
+            // The next turn retries it.
+            Err(_) => self.rest.has_work_left = true,
+        }
+    }
+
     /// Writes the members if they have changed. Call it before jobs start.
     pub(super) async fn publish_network_members(&mut self) {
         if !self.unsaved_cluster_addresses.is_empty() {
             Box::pin(self.save_cluster_addresses()).await;
+        }
+        if !self.unsaved_network_key.is_empty() {
+            Box::pin(self.save_network_key()).await;
         }
         let (mut members, mut udp_ports) = (OrderedMembers::new(), BTreeSet::new());
         for (key, job) in self.log.state().jobs() {

@@ -73,6 +73,9 @@ impl<D: Disk> AgentLoop<D> {
             let job = self.log.state().job(key)?;
             let may_defer = job.order.as_ref().filter(|_| *job.update.rules.stops_when_idle);
             job.running_order().or(may_defer)?;
+            if self.awaits_dump(key) {
+                return None;
+            }
             let launch = job
                 .launch
                 .as_ref()

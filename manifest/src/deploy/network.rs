@@ -186,8 +186,8 @@ pub(super) fn choose(
     }
 }
 
-/// Keeps the networks of a Compose project joined while a control node or one of its hosts cannot separate them, so
-/// that the project still takes updates. Returns the warning.
+/// Keeps the networks of a Compose project joined while a control node or one of its hosts cannot separate or share
+/// them, so that the project still takes updates. Returns the warning.
 pub(super) fn join_for_earlier_hosts(
     state: &State,
     (tenant, deployment): (&Name, &Name),
@@ -195,7 +195,9 @@ pub(super) fn join_for_earlier_hosts(
 ) -> Option<v1::Warning> {
     let processes = draft.applications.iter_mut().flat_map(|own| &mut own.process);
     let networks = processes.flat_map(|process| &mut process.network);
-    let separate = Vec::from_iter(networks.filter(|own| own.disabled || !own.networks.is_empty()));
+    let separate = Vec::from_iter(networks.filter(|network| {
+        network.disabled || !network.networks.is_empty() || !network.shared.is_empty()
+    }));
     if separate.is_empty() {
         return None;
     }
@@ -208,7 +210,9 @@ pub(super) fn join_for_earlier_hosts(
         });
         // A project that is separated already stays so.
         let copies = Vec::from_iter(jobs.flat_map(|(_, job)| &job.placements));
-        let is_separate = |own: &model::Network| *own.disabled || !own.networks.is_empty();
+        let is_separate = |network: &model::Network| {
+            *network.disabled || !network.networks.is_empty() || !network.shared.is_empty()
+        };
         if copies.iter().any(|copy| copy.scheduled.workload.process.network.iter().any(is_separate))
         {
             return None;
@@ -217,15 +221,21 @@ pub(super) fn join_for_earlier_hosts(
         let host = hosts.find(|host| (1..18).contains(&host.agent.feature_level))?;
         format!("host {}", host.meta.name)
     };
+    let effect = if separate.iter().any(|network| !network.shared.is_empty()) {
+        "the project has one network, which it shares with no other"
+    } else {
+        "all services still reach each other"
+    };
     for network in separate {
         network.internal |= std::mem::take(&mut network.disabled);
         network.networks.clear();
+        network.shared.clear();
     }
     Some(v1::Warning {
         resource: format!("tenants/{tenant}/deployments/{deployment}"),
         code: "COMPOSE_DIFFERS".to_owned(),
         message: format!(
-            "all services still reach each other, because {earlier} has not been upgraded to 0.18; \
+            "{effect}, because {earlier} has not been upgraded to 0.18; \
              deploy the project again after the upgrade"
         ),
     })

@@ -1,5 +1,11 @@
 //! Wakes sessions when the state of their host or jobs changes.
 
+mod rows;
+
+use self::rows::{
+    copy_terms, data_report, is_queued, listed_addresses, members_of, prefetched, restore_step,
+    retired, routed_by, site_share,
+};
 use super::{EndReason, Sessions};
 use consensus::{Ledger, WatchEvent};
 use model::{
@@ -237,6 +243,9 @@ impl Sessions {
                 (Key::Job(key), ..) if changes_endpoints(job_of(before), job_of(after)) => {
                     clusters.insert((&key.tenant, key.cluster.clone()));
                 }
+                (Key::Volume(key), ..) if restore_step(before) != restore_step(after) => {
+                    clusters.insert((&key.tenant, key.cluster.clone()));
+                }
                 (Key::DeploymentCluster(tenant, _, cluster), _, None) => {
                     clusters.insert((tenant, cluster.clone()));
                 }
@@ -335,65 +344,5 @@ fn job_of(row: &Option<Row>) -> Option<&Job> {
     match row {
         Some(Row::Job(job)) => Some(job),
         _ => None,
-    }
-}
-
-/// A host's report since a restore, and whether it is given up.
-fn data_report(row: &Option<Row>) -> (model::Revision, &[model::NewerJob], bool) {
-    let Some(Row::Host(host)) = row else { return Default::default() };
-    (
-        *host.reported_for,
-        &host.newer_jobs,
-        host.declared_lost || host.state == model::HostState::Untrusted,
-    )
-}
-
-/// The addresses from which the other hosts of its cluster accept a host.
-fn listed_addresses(row: &Option<Row>) -> Vec<&str> {
-    let Some(Row::Host(host)) = row else { return Vec::new() };
-    host.accepted_addresses()
-}
-
-/// The number of backup repositories that a tenant has given up after thefts.
-fn retired(row: &Option<Row>) -> u32 {
-    let Some(Row::Tenant(tenant)) = row else { return 0 };
-    tenant.thefts.iter().flat_map(|thefts| thefts.retired_repositories.values()).sum()
-}
-
-/// The site of whose `downloadRate` a host takes a share.
-fn site_share(row: &Option<Row>) -> Option<&Name> {
-    let Some(Row::Host(host)) = row else { return None };
-    host.site.as_ref().filter(|_| host.state == model::HostState::Onboarded)
-}
-
-/// Whether an update waits for a window, so that its hosts download its images.
-fn is_queued(row: &Option<Row>) -> bool {
-    matches!(row, Some(Row::DeploymentCluster(part)) if part.queued.is_some())
-}
-
-/// The spec that later waves download. Each wave counts, because the gate may have admitted the version for it.
-fn prefetched(row: &Option<Row>) -> Option<(model::Revision, u32)> {
-    let Some(Row::Deployment(row)) = row else { return None };
-    let wave = row.rollout.as_ref().filter(|_| row.fetches_ahead())?.wave;
-    Some((row.workload_revision, wave))
-}
-
-/// The parts of the terms for copies before updates that can change without a job.
-fn copy_terms(row: &Option<Row>) -> Option<(model::BeforeUpdate, bool, bool)> {
-    let Some(Row::Deployment(row)) = row else { return None };
-    let strategy = &row.spec.strategy;
-    Some((*strategy.before_update, *strategy.restore_data, row.rollout.is_none()))
-}
-
-fn routed_by(row: &Option<Row>) -> Option<&Name> {
-    let Some(Row::Object(object)) = row else { return None };
-    let model::ObjectSpec::Route(route) = &object.spec else { return None };
-    Some(&route.deployment)
-}
-
-fn members_of(row: &Option<Row>) -> BTreeSet<&Name> {
-    match row {
-        Some(Row::Cluster(cluster)) => cluster.spec.members.iter().collect(),
-        _ => BTreeSet::new(),
     }
 }

@@ -191,6 +191,7 @@ fn add_host_facts(state: &State, tenant: Option<&Name>, job: &mut v1::Job) {
             copy.host == host.meta.name
                 && copy.current.as_ref().is_some_and(|current| *current.ready_on_other_ports)
         });
+        let ports = ports.filter(|(name, _)| name.as_str() != model::MEMBERS_PORT);
         placement.endpoints = ports.filter(|_| !has_other_ports).map(endpoint).collect();
     }
     job.set_phase(convert::job::phase_of(job));

@@ -49,8 +49,8 @@ const REJECTED: [(&str, &str, &str, &str); 14] = [
     (
         "external_links",
         "",
-        "other projects are reached only by their published ports",
-        "use such a port with `extra_hosts: [NAME=host-gateway]`",
+        "other projects are reached by name",
+        "use SERVICE.PROJECT.internal, or give both projects a network with the same `name`",
     ),
     (
         "pre_start post_start pre_stop",

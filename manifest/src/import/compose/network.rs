@@ -18,11 +18,12 @@ const USE_HOST: &str = "use `network_mode: host`";
 /// Checks the networks of the project, and that no two services publish the same port.
 pub(super) fn check(context: &Context<'_>) {
     let (networks, report) = (context.project.tree.get("networks"), &context.report);
-    for (name, network) in networks.entries() {
-        if network.get("external").is_on() {
+    for (_, network) in networks.entries() {
+        let name = network.get("name");
+        if network.get("external").is_on() && name.text().ends_with("_default") {
             let message = format!(
-                "the external network {} becomes the project's own; other projects are reached only by their published ports",
-                word(name)
+                "another project is in the network {} only if its file gives its default network this `name`",
+                name.shown()
             );
             report.warn(DIFFERS, network, &message);
         }
@@ -105,7 +106,6 @@ pub(super) fn add(application: &mut Application<'_>) {
             application.manifest["network"] = text.into();
             return;
         }
-        "" | "bridge" | "default" => {}
         text if text.contains(':') => {
             let message = "a container cannot use the network of another one";
             report.fail(
@@ -114,17 +114,12 @@ pub(super) fn add(application: &mut Application<'_>) {
                 format!("remove the key and reach the other by its name, or {USE_HOST} for both"),
             );
         }
-        _ => {
-            let message = format!(
-                "the network {} becomes the project's own; other projects are reached only by their published ports",
-                mode.shown()
-            );
-            report.warn(DIFFERS, mode, &message);
-        }
+        _ => {}
     }
     application.manifest["network"] = json!({});
     application.put("network.internal", &service.with(""), is_internal(context, service));
     add_networks(application);
+    add_shared(application);
     add_aliases(application);
     add_addresses(application);
     if publishes(context, service) {
@@ -148,6 +143,23 @@ fn add_networks(application: &mut Application<'_>) {
     if others.any(|other| !other.is_empty() && other.is_disjoint(&own)) {
         application.put("network.networks", &service.with(""), Vec::from_iter(own));
     }
+}
+
+/// The name under which a network is shared with other projects. Loading gives each other network a name too, which
+/// has the place of the network itself.
+fn shared_name(network: &Tree) -> Option<&str> {
+    let name = network.get("name");
+    (network.get("external").is_on() || name.field != network.field).then(|| name.text())
+}
+
+fn add_shared(application: &mut Application<'_>) {
+    let Application { context, service, .. } = *application;
+    let all = context.project.tree.get("networks");
+    let joined = service.get("networks").entries().filter_map(|(key, _)| shared_name(all.get(key)));
+    let mode = Some(service.get("network_mode").text());
+    let mode = mode.filter(|mode| !["bridge", "default"].contains(mode) && !mode.contains(':'));
+    let names: BTreeSet<&str> = joined.chain(mode).filter(|name| !name.is_empty()).collect();
+    application.put("network.shared", &service.with(""), Vec::from_iter(names));
 }
 
 fn add_resolver(application: &mut Application<'_>) {

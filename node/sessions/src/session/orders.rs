@@ -116,8 +116,20 @@ impl Session {
             unreported_hosts: names(&kept.unreported_hosts),
             ..Default::default()
         };
-        let machine = machine_orders(state, (tenant, host), state.time_at(now));
+        let mut machine = machine_orders(state, (tenant, host), state.time_at(now));
+        if !orders.is_empty() || !tasks.is_empty() {
+            machine.network_key = self.network_key(state).into();
+        }
         DueOrders { whole, orders, tasks, backups, secrets, machine, marks, kept }
+    }
+
+    /// The key of the shared networks of the host's cluster; empty if the host gets none.
+    fn network_key(&self, state: &State) -> Vec<u8> {
+        let (tenant, host) = &self.host;
+        let cluster = state.routed_cluster(tenant, host).filter(|_| !state.is_before(18));
+        let Some(cluster) = cluster else { return Vec::new() };
+        let keys = self.sessions.context().authority.sealing_keys();
+        keys.digest(&["network", tenant.as_str(), cluster.as_str()], b"").to_vec()
     }
 
     async fn send_present_orders(&mut self, full: bool) -> Result<(), AgentGone> {

@@ -126,18 +126,35 @@ networks: {back: {internal: true, ipam: {config: [{subnet: 10.9.0.0/24}]}}, fron
     )
     .translation();
     let [a, b, c, d, e] = ["a", "b", "c", "d", "e"].map(|name| application(&translation, name));
-    assert_eq!((&d["network"], &e["network"]), (&json!({ "networks": ["front"] }), &json!("none")));
+    assert_eq!(
+        (&d["network"], &e["network"]),
+        (&json!({ "networks": ["front"], "shared": ["front"] }), &json!("none"))
+    );
     assert_eq!(
         a["network"],
         json!({ "internal": true, "networks": ["back"], "subnet": "10.9.0.0/24", "addresses": ["10.9.0.5/24"] })
     );
     assert_eq!(
         (&a["ports"], &b["network"], &c["network"]),
-        (&json!({}), &json!({ "subnet": "10.9.0.0/24" }), &json!("host"))
+        (&json!({}), &json!({ "subnet": "10.9.0.0/24", "shared": ["front"] }), &json!("host"))
     );
-    for part in ["only by their published ports", "ports on the host's or an internal network"] {
-        assert!(warnings(&translation).contains(part), "{part}");
-    }
+    assert!(warnings(&translation).contains("ports on the host's or an internal network"));
+}
+
+#[test]
+fn only_networks_that_the_file_names_are_shared() {
+    let translation = Files::of(
+        "services:
+  a: {image: a}
+  b: {image: b, networks: [default, named, old, plain]}
+  c: {image: c, network_mode: lan}
+networks: {named: {name: shop}, old: {external: {name: mqtt_default}}, plain: {}}",
+    )
+    .translation();
+    let shared =
+        ["a", "b", "c"].map(|name| application(&translation, name)["network"]["shared"].clone());
+    assert_eq!(shared, [json!(null), json!(["mqtt_default", "shop"]), json!(["lan"])]);
+    assert!(warnings(&translation).contains("gives its default network this `name`"));
 }
 
 #[test]

@@ -1,0 +1,70 @@
+//! The facts of rows on whose changes sessions wake.
+
+use model::{Name, Row};
+use std::collections::BTreeSet;
+
+/// A host's report since a restore, and whether it is given up.
+pub(super) fn data_report(row: &Option<Row>) -> (model::Revision, &[model::NewerJob], bool) {
+    let Some(Row::Host(host)) = row else { return Default::default() };
+    (
+        *host.reported_for,
+        &host.newer_jobs,
+        host.declared_lost || host.state == model::HostState::Untrusted,
+    )
+}
+
+/// The addresses from which the other hosts of its cluster accept a host.
+pub(super) fn listed_addresses(row: &Option<Row>) -> Vec<&str> {
+    let Some(Row::Host(host)) = row else { return Vec::new() };
+    host.accepted_addresses()
+}
+
+/// The number of backup repositories that a tenant has given up after thefts.
+pub(super) fn retired(row: &Option<Row>) -> u32 {
+    let Some(Row::Tenant(tenant)) = row else { return 0 };
+    tenant.thefts.iter().flat_map(|thefts| thefts.retired_repositories.values()).sum()
+}
+
+/// The site of whose `downloadRate` a host takes a share.
+pub(super) fn site_share(row: &Option<Row>) -> Option<&Name> {
+    let Some(Row::Host(host)) = row else { return None };
+    host.site.as_ref().filter(|_| host.state == model::HostState::Onboarded)
+}
+
+/// Whether an update waits for a window, so that its hosts download its images.
+pub(super) fn is_queued(row: &Option<Row>) -> bool {
+    matches!(row, Some(Row::DeploymentCluster(part)) if part.queued.is_some())
+}
+
+/// The spec that later waves download. Each wave counts, because the gate may have admitted the version for it.
+pub(super) fn prefetched(row: &Option<Row>) -> Option<(model::Revision, u32)> {
+    let Some(Row::Deployment(row)) = row else { return None };
+    let wave = row.rollout.as_ref().filter(|_| row.fetches_ahead())?.wave;
+    Some((row.workload_revision, wave))
+}
+
+/// The parts of the terms for copies before updates that can change without a job.
+pub(super) fn copy_terms(row: &Option<Row>) -> Option<(model::BeforeUpdate, bool, bool)> {
+    let Some(Row::Deployment(row)) = row else { return None };
+    let strategy = &row.spec.strategy;
+    Some((*strategy.before_update, *strategy.restore_data, row.rollout.is_none()))
+}
+
+pub(super) fn routed_by(row: &Option<Row>) -> Option<&Name> {
+    let Some(Row::Object(object)) = row else { return None };
+    let model::ObjectSpec::Route(route) = &object.spec else { return None };
+    Some(&route.deployment)
+}
+
+pub(super) fn members_of(row: &Option<Row>) -> BTreeSet<&Name> {
+    match row {
+        Some(Row::Cluster(cluster)) => cluster.spec.members.iter().collect(),
+        _ => BTreeSet::new(),
+    }
+}
+
+/// The step of a volume's restore. A server is not ready while it loads a dump.
+pub(super) fn restore_step(row: &Option<Row>) -> Option<model::RestoreStep> {
+    let Some(Row::Volume(volume)) = row else { return None };
+    volume.restore.as_deref().map(|restore| restore.step)
+}
