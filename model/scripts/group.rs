@@ -68,6 +68,19 @@ pub(crate) fn needs(state: &State, words: &mut ScriptWords) -> ParseResult<Strin
     Ok(out)
 }
 
+/// `show names acme/h1`: the copies in a host's routing table, and how they are reached.
+pub(crate) fn names(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
+    let (tenant, host) = words.pair()?;
+    let mut out = String::new();
+    for (key, service) in state.routing_table(&tenant, &host).applications {
+        for model::Endpoint { host, address, ports, ready, access, .. } in service.copies {
+            let access = serde_json::json!(access);
+            writeln!(out, "{key} on {host} at {address} {ports:?}, ready: {ready}, {access}")?;
+        }
+    }
+    Ok(out)
+}
+
 /// `show addresses acme/h1`: the lasting addresses in the orders of a host's jobs and tasks.
 pub(crate) fn addresses(state: &State, words: &mut ScriptWords) -> ParseResult<String> {
     let (tenant, host) = words.pair()?;

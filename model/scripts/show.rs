@@ -23,6 +23,7 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
         "updates" => out = crate::group::update_rules(state, words)?,
         "sizes" => out = crate::group::sizes(state, words)?,
         "users" => out = crate::group::users(state, words)?,
+        "names" => out = crate::group::names(state, words)?,
         "addresses" => out = crate::group::addresses(state, words)?,
         "needs" => out = crate::group::needs(state, words)?,
         "variables" => out = crate::catalog::variables(state, words)?,

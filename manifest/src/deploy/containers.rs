@@ -103,7 +103,7 @@ fn merged(mut own: Application, old: &Application, new: &Application) -> Applica
     follow!(serving.ports, serving.copies, serving.probes.startup);
     follow!(serving.probes.readiness, serving.probes.liveness);
     follow!(process.args, process.group, process.stop_after_ms, process.host_selector);
-    follow!(process.failover_without_data);
+    follow!(process.failover_without_data, process.address);
     if let Some(network) = &mut own.process.0.network.0 {
         let ports = &own.serving.ports;
         network.publish.retain(|name, _| ports.contains_key(name));
