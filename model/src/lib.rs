@@ -183,8 +183,9 @@ pub use route::{
 };
 pub use source::{
     AppliedFields, AppliedSpec, Approval, COMPOSE_ANNOTATION, CommitCause, CommitError, CommitInfo,
-    CommitResult, CommitWarning, InventoryItem, JOINED_NETWORKS_ANNOTATION, Managed, ManagedKey,
-    ManualChange, SeenCommit, SourceCommand, SourceGuard, SourceProblem, SourceStep, SourceSync,
+    CommitResult, CommitWarning, IDLE_SERVICES_ANNOTATION, InventoryItem,
+    JOINED_NETWORKS_ANNOTATION, Managed, ManagedKey, ManualChange, SeenCommit, SourceCommand,
+    SourceGuard, SourceProblem, SourceStep, SourceSync,
 };
 pub use state::hash::HASH_FORMAT;
 pub use state::index::in_contact;

@@ -4,6 +4,7 @@ mod certificate;
 mod freed_ports;
 mod index;
 mod names;
+mod namesakes;
 mod table;
 
 pub use freed_ports::FreedPort;

@@ -23,6 +23,9 @@ use std::{collections::BTreeMap, fmt};
 pub const COMPOSE_ANNOTATION: &str = "muster/compose";
 /// The annotation of a Compose project's package whose networks were left joined for a machine of an earlier release.
 pub const JOINED_NETWORKS_ANNOTATION: &str = "muster/joined-networks";
+/// The annotation of a Compose project's package with the names of its services that have `scale: 0` or a profile that is
+/// not enabled, separated by commas.
+pub const IDLE_SERVICES_ANNOTATION: &str = "muster/idle-services";
 
 /// A resource that a source can manage, within the source's tenant. Variants are appended only.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

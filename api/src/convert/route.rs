@@ -100,6 +100,7 @@ fn access_to_proto(access: &Access) -> v1::CopyAccess {
         aliases: access.aliases.iter().cloned().collect(),
         members_port: access.members_port.into(),
         superseded: access.superseded,
+        namesakes: access.namesakes.iter().cloned().collect(),
     }
 }
 
@@ -116,6 +117,7 @@ fn access_from_proto(access: v1::CopyAccess) -> FieldResult<Access> {
         aliases: access.aliases.into_iter().collect(),
         members_port: port_number(access.members_port)?,
         superseded: access.superseded,
+        namesakes: access.namesakes.into_iter().collect(),
     })
 }
 

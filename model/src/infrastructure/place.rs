@@ -266,3 +266,20 @@ impl Object {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_the_site_bypass_its_proxy_after_an_update() {
+        let (http, no_proxy) = ("http://proxy.test:3128".to_owned(), ".shop.test".to_owned());
+        let proxy = Proxy { http, https: String::new(), no_proxy };
+        for (uses_names, end) in [(false, ""), (true, ",.internal")] {
+            let direct = format!("localhost,127.0.0.1,::1,.shop.test{end}");
+            for name in ["NO_PROXY", "no_proxy"] {
+                assert!(proxy.variables(uses_names).contains(&(name.to_owned(), direct.clone())));
+            }
+        }
+    }
+}

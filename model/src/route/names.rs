@@ -39,6 +39,9 @@ pub struct Access {
     /// Whether a later copy of its slot has begun on another host.
     #[serde(skip_serializing_if = "is_default")]
     pub superseded: bool,
+    /// Its short names that other members' deployments have too, running or not, as `DEPLOYMENT/NAME` with `-` for `_`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub namesakes: BTreeSet<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -49,6 +52,16 @@ impl Access {
     /// Whether no field is set.
     pub fn is_default(&self) -> bool {
         is_default(self)
+    }
+
+    /// Whether a short name means an application of the caller's own deployment instead.
+    fn yields(&self, name: &str, caller: NameCaller<'_>) -> bool {
+        let bare = self.shared.iter().filter_map(|network| {
+            name.strip_suffix(network.to_ascii_lowercase().as_str())?.strip_suffix('.')
+        });
+        bare.chain([name]).any(|name| {
+            self.namesakes.contains(&format!("{}/{}", caller.deployment, name.replace('_', "-")))
+        })
     }
 
     fn common_network(&self, caller: NameCaller<'_>) -> Option<&String> {
@@ -76,6 +89,8 @@ pub enum Lookup {
     Application(String),
     /// It fits all of these.
     Ambiguous(Vec<String>),
+    /// It belongs to an application of the caller's deployment that has no copy in a network of the caller.
+    Absent,
     /// It names no application that the caller may know.
     Unknown,
 }
@@ -198,6 +213,11 @@ impl RoutingTable {
                 let found = if deployment == caller.deployment { &mut near } else { &mut far };
                 found.push(key.clone());
             }
+        }
+        let yields =
+            |key: &String| self.copies_of(key).iter().any(|copy| copy.access.yields(name, caller));
+        if near.is_empty() && far.iter().any(yields) {
+            return Lookup::Absent;
         }
         let mut found = if near.is_empty() { far } else { near };
         if found.len() > 1 {

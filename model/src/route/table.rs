@@ -200,10 +200,15 @@ impl State {
         deployments.sort_by_cached_key(|name| {
             table.routes.values().all(|route| route.deployment != **name)
         });
+        let declared: Vec<_> = deployments
+            .iter()
+            .filter_map(|&deployment| self.declared_names(tenant, deployment, cluster))
+            .collect();
         let mut room = ROUTED_PORTS_MAX;
         for deployment in deployments {
             for (key, job) in self.jobs_of_deployment_cluster(tenant, deployment, cluster) {
-                for copy in self.endpoints_of(key, job, shows_loopback) {
+                for mut copy in self.endpoints_of(key, job, shows_loopback) {
+                    copy.access.add_namesakes(deployment, &key.application, &declared);
                     let Some(left) = room.checked_sub(copy.ports.len().max(1)) else {
                         return table;
                     };

@@ -55,6 +55,19 @@ fn a_short_name_never_leads_to_another_project_by_chance() {
 }
 
 #[test]
+fn a_short_name_stays_with_its_project_while_that_has_no_copy() {
+    let (shop, mut other) = (shop(), copy(1));
+    other.access.namesakes.insert("web/my-db".to_owned());
+    let (table, key) = (table(&["data/my-db"], &[other]), "data/my-db".to_owned());
+    for text in ["my-db", "my_db", "my-db.shop"] {
+        assert_eq!(table.look_up(text, caller(&shop)), Lookup::Absent, "{text}");
+    }
+    let third = NameCaller { deployment: "till", ..caller(&shop) };
+    assert_eq!(table.look_up("my-db", third), Lookup::Application(key.clone()));
+    assert_eq!(table.look_up("my-db.data.internal", caller(&shop)), Lookup::Application(key));
+}
+
+#[test]
 fn other_names_below_internal_stay_unknown() {
     let (table, none) = (table(&["data/db", "docker/host"], &[copy(1)]), BTreeSet::new());
     let known = table.look_up("db.data.internal", caller(&none));
