@@ -119,8 +119,19 @@ pub(crate) async fn short_name_leads_to_one_application_and_past_a_silent_copy()
     expect(&fixture, "till", &[("tcp mqtt:1883", SECOND)]).await;
     assert!(begun.elapsed() < Duration::from_secs(5), "it waited for the silent copy to fail");
 
+    let (said, _) =
+        fixture.command(&name("till"), &["/job", "job", "try", "lookup mqtt"], None).await;
+    let cached = format!("tcp {}:1883", said.trim());
+    let cached = cached.as_str();
+    // The caller's project gets a service of that name, which does not run.
+    let mut foreign = copy(2, true);
+    let deployment = server(&fixture, "till", Network::default()).deployment;
+    foreign["access"]["namesakes"] = json!([format!("{deployment}/mqtt")]);
+    write_table(&fixture, &["broker"], &[foreign]);
+    expect(&fixture, "till", &[("lookup mqtt", "unknown"), (cached, REFUSED), (TCP, SECOND)]).await;
+
     write_table(&fixture, &["broker", "other"], &[copy(2, true)]);
-    expect(&fixture, "till", &[("lookup mqtt", "unknown"), (TCP, SECOND)]).await;
+    expect(&fixture, "till", &[("lookup mqtt", "unknown"), (cached, SECOND), (TCP, SECOND)]).await;
     // An internal container reaches members, but not through their published ports.
     expect(&fixture, "vault", &[("ping mqtt.broker.internal", "pong"), (TCP, REFUSED)]).await;
 }

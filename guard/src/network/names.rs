@@ -76,7 +76,14 @@ impl Network {
         let (table, host) = (self.site.table(), self.site.host());
         let mut stand_ins = storage::lock(&self.stand_ins);
         let key = match table.look_up(name, peer.caller(host.as_ref())) {
-            Lookup::Application(key) => key,
+            Lookup::Application(key) if internal_name(&key).as_deref() == Some(name) => key,
+            Lookup::Application(key) => format!("{key} {name}"),
+            Lookup::Absent => {
+                peer.note("absent", || {
+                    format!("the name {name} is this project's own, and that service does not run in its networks: for another project's, use the full name")
+                });
+                return Some(Answer::Unknown);
+            }
             Lookup::Ambiguous(keys) => {
                 peer.note("ambiguous", || {
                     let names = Vec::from_iter(keys.iter().map(|key| shown(key))).join(", ");
@@ -101,9 +108,16 @@ impl Network {
         Some(Answer::Addresses(vec![ip]))
     }
 
-    /// The key of the application for which an address stands.
-    pub(super) fn application_at(&self, ip: Ipv4Addr) -> Option<String> {
-        storage::lock(&self.stand_ins).application(ip).map(str::to_owned)
+    /// The key of the application for which an address stands. A short name is looked up again, because its meaning may
+    /// have changed since a program cached the address. If it has none now, the key has no copies.
+    pub(super) fn application_at(&self, peer: &Peer, ip: Ipv4Addr) -> Option<String> {
+        let meaning = storage::lock(&self.stand_ins).application(ip)?.to_owned();
+        let Some((first, name)) = meaning.split_once(' ') else { return Some(meaning) };
+        Some(match self.site.table().look_up(name, peer.caller(None)) {
+            Lookup::Application(key) => key,
+            Lookup::Ambiguous(keys) if keys.iter().any(|key| key == first) => first.to_owned(),
+            _ => name.to_owned(),
+        })
     }
 
     /// Whether an application has a ready copy that a container may reach.

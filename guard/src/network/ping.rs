@@ -41,9 +41,11 @@ pub(super) async fn relay_outwards(network: Arc<Network>, raw: Arc<RawSockets>) 
             raw.echo(&request, &request.payload()[6..]);
             continue;
         }
-        if let Some(key) = network.application_at(*to.ip()) {
-            let peer = storage::lock(&network.peers).get(from.ip()).cloned();
-            if peer.is_some_and(|peer| network.is_serving(&peer, &key)) {
+        let sender = storage::lock(&network.peers).get(from.ip()).cloned();
+        if let Some(peer) = sender
+            && let Some(key) = network.application_at(&peer, *to.ip())
+        {
+            if network.is_serving(&peer, &key) {
                 raw.echo(&request, &request.payload()[6..]);
             } else {
                 network.report(&request, Some(IcmpError::HOST_UNREACHABLE), None);

@@ -109,7 +109,8 @@ impl Resolver {
         if !addresses.is_empty() {
             return Some(Answer::Addresses(addresses));
         }
-        let application = query.reversed_address().and_then(|ip| self.network.application_at(ip));
+        let application =
+            query.reversed_address().and_then(|ip| self.network.application_at(&self.peer, ip));
         if let Some(key) = application {
             let name = internal_name(&key).filter(|_| self.network.is_serving(&self.peer, &key));
             return Some(name.map_or(Answer::Unknown, Answer::Name));

@@ -227,7 +227,7 @@ impl Network {
         if !is_gateway && !self.is_outside(*to.ip()) {
             return Err(None);
         }
-        if let Some(key) = self.application_at(*to.ip()).filter(|_| !is_gateway) {
+        if let Some(key) = self.application_at(&peer, *to.ip()).filter(|_| !is_gateway) {
             let targets = self.targets(&peer, &key, protocol, to.port());
             return Ok((peer, targets));
         }

@@ -311,6 +311,7 @@ pub fn package(
     let names = images.iter().map(|image| (image.application.as_str(), image.name.as_str()));
     let names = Value::from_iter(names).to_string();
     content.extend(names.bytes().chain(choices.values_text().bytes()));
+    content.extend(keep_idle_names(&mut draft));
     let (version, known) = loop {
         let version = version_of(&content);
         match stored(state, tenant, name.as_str(), &version) {
@@ -340,6 +341,18 @@ pub fn package(
     let mut change = Change::new(schema, before.as_ref(), document);
     change.fields.retain(|change| change.field.starts_with("spec.applications"));
     Ok((version, Some(change), warnings))
+}
+
+/// In a shared network, idle services keep their names from other projects, so they are part of the version.
+fn keep_idle_names(draft: &mut v1::PackageDraft) -> Vec<u8> {
+    let mut networks = draft
+        .applications
+        .iter()
+        .filter_map(|application| application.process.as_ref()?.network.as_ref());
+    if networks.all(|network| network.shared.is_empty()) {
+        draft.annotations.remove(model::IDLE_SERVICES_ANNOTATION);
+    }
+    draft.annotations.get(model::IDLE_SERVICES_ANNOTATION).cloned().unwrap_or_default().into_bytes()
 }
 
 fn encoded(application: &v1::Application) -> Vec<u8> {

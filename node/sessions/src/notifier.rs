@@ -4,7 +4,7 @@ mod rows;
 
 use self::rows::{
     copy_terms, data_report, is_queued, listed_addresses, members_of, prefetched, restore_step,
-    retired, routed_by, site_share,
+    retired, routed_by, site_share, spec_of,
 };
 use super::{EndReason, Sessions};
 use consensus::{Ledger, WatchEvent};
@@ -249,7 +249,9 @@ impl Sessions {
                 (Key::DeploymentCluster(tenant, _, cluster), _, None) => {
                     clusters.insert((tenant, cluster.clone()));
                 }
-                (Key::DeploymentCluster(tenant, deployment, cluster), None, _) => {
+                (Key::DeploymentCluster(tenant, deployment, cluster), ..)
+                    if spec_of(before) != spec_of(after) =>
+                {
                     targets.entry((tenant, deployment)).or_default().push(cluster);
                 }
                 (Key::Host(tenant, host), Some(Row::Host(was)), Some(Row::Host(is)))
@@ -281,9 +283,11 @@ impl Sessions {
                 Some((tenant, state.cluster_of(tenant, host)?.clone()))
             });
             clusters.extend(own);
-            // A new target without jobs changes a table only through the routes of its deployment.
+            // Without jobs, a new target or spec changes a table only through its routes and its short names.
             for ((tenant, deployment), changed) in targets {
-                if state.routes(tenant).any(|(_, route)| route.deployment == *deployment) {
+                if state.shares_networks(tenant, deployment)
+                    || state.routes(tenant).any(|(_, route)| route.deployment == *deployment)
+                {
                     clusters.extend(changed.into_iter().map(|cluster| (tenant, cluster.clone())));
                 }
             }

@@ -261,8 +261,9 @@ impl DryRun {
         self.before.finish_work_for(&self.commands);
         self.after.finish_work_for(&self.commands);
         let warnings = self.commands.iter().filter_map(deployment_of);
-        let warnings =
-            warnings.flat_map(|(tenant, name)| warnings::of_deployment(&self.after, tenant, name));
+        let warnings = warnings.flat_map(|(tenant, name)| {
+            warnings::of_deployment(&self.before, &self.after, tenant, name)
+        });
         let of_clusters = self.commands.iter().filter_map(|command| match command {
             Command::ApplyCluster { tenant, draft, .. } => {
                 warnings::of_cluster(&self.before, &self.after, tenant, &draft.name)

@@ -3,10 +3,15 @@
 use api::{schedule::line, v1};
 use model::{Deployment, Labels, Name, ObjectKind, ObjectSpec, State, Targets};
 use node_core::rows::of_tenant;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The warnings about a deployment in the state after a change.
-pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1::Warning> {
+pub(super) fn of_deployment(
+    before: &State,
+    state: &State,
+    tenant: &Name,
+    name: &Name,
+) -> Vec<v1::Warning> {
     let Some(deployment) = state.deployment(tenant, name) else { return Vec::new() };
     let unmatched = match &deployment.spec.targets {
         Targets::Selector(selector) => no_match(state, tenant, selector),
@@ -33,9 +38,33 @@ pub(super) fn of_deployment(state: &State, tenant: &Name, name: &Name) -> Vec<v1
         ("NO_MATCHING_CLUSTER", unmatched),
         ("UPDATE_WAITS", update_waits(state, tenant, deployment)),
         ("SURGE_IGNORED", surge_ignored(state, tenant, deployment)),
+        ("NETWORK_SHARED", newly_shared(before, state, tenant, name)),
         ("STOP_WITHOUT_FAILOVER", stop_without_failover(state, tenant, deployment)),
     ];
     all.into_iter().filter_map(warning).collect()
+}
+
+/// Names the applications that a change opens to the members of a shared network.
+fn newly_shared(before: &State, state: &State, tenant: &Name, name: &Name) -> Option<String> {
+    let members = |state: &State| {
+        let mut all = BTreeSet::<(String, String)>::new();
+        let Some(row) = state.deployment(tenant, name) else { return all };
+        for ((.., application), workload) in state.workloads_of(tenant, name, row.workload_revision)
+        {
+            let shared = workload.process.network.iter().flat_map(|network| network.shared.iter());
+            all.extend(shared.map(|network| (network.clone(), application.to_string())));
+        }
+        all
+    };
+    let (was, is) = (members(before), members(state));
+    let mut joined = BTreeMap::<&str, Vec<&str>>::new();
+    for (network, application) in is.difference(&was) {
+        joined.entry(network.as_str()).or_default().push(application.as_str());
+    }
+    let lines = Vec::from_iter(joined.iter().map(|(network, applications)| {
+        format!("members of {network} reach all TCP ports of {}", applications.join(", "))
+    }));
+    (!lines.is_empty()).then(|| lines.join("; "))
 }
 
 /// Names the cluster whose update a window or a freeze holds longest.

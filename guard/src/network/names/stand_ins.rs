@@ -8,6 +8,7 @@ const STAND_INS_MAX: usize = 16_384;
 
 /// The applications by their address in 198.19.0.0/16. None is ever removed, because programs such as nginx look a name
 /// up only once. Routers and DNS filters use the range too, so its other addresses keep their meaning.
+/// A short name has an address of its own, whose key is followed by a space and that name.
 #[derive(Default)]
 pub(crate) struct StandIns(BTreeMap<Ipv4Addr, String>);
 

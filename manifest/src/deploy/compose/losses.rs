@@ -130,6 +130,11 @@ pub fn record_inputs(inputs: &Inputs, package: &mut v1::Document) {
         if !idle.is_empty() {
             annotations.insert(IDLE_IMAGES_ANNOTATION.to_owned(), idle.join(" "));
         }
+        let names = inputs.idle_names.iter().filter(|name| name.len() <= IMAGE_BYTES_MAX);
+        let names = Vec::from_iter(names.take(NAMES_MAX).map(String::as_str));
+        if !names.is_empty() {
+            annotations.insert(model::IDLE_SERVICES_ANNOTATION.to_owned(), names.join(","));
+        }
     }
 }
 

@@ -75,7 +75,7 @@ pub(super) fn complete(
     };
     for (key, service) in services.entries().filter(|(_, service)| !is_enabled(service)) {
         let image = super::translate::image_name(name, key, service);
-        report.inputs.borrow_mut().idle_images.insert(image);
+        report.inputs.borrow_mut().add_idle(key, service, image);
     }
     services.map_mut().into_iter().for_each(|all| all.retain(|_, service| is_enabled(service)));
     services.each("*", &mut |service| {

@@ -25,9 +25,20 @@ pub struct Inputs {
     pub stopped: BTreeSet<String>,
     /// The images of those services, and of the ones whose profile is not enabled.
     pub idle_images: BTreeSet<String>,
+    /// The names and aliases of the same services.
+    pub idle_names: BTreeSet<String>,
 }
 
 impl Inputs {
+    /// Notes a service that the package will lack.
+    pub(super) fn add_idle(&mut self, name: &str, service: &super::tree::Tree, image: String) {
+        self.idle_images.insert(image);
+        self.idle_names.insert(name.to_owned());
+        for (_, network) in service.get("networks").entries() {
+            self.idle_names.extend(network.get("aliases").texts().into_iter().map(str::to_owned));
+        }
+    }
+
     /// The paths of the files with one of these roles.
     pub fn paths(&self, roles: &[FileRole]) -> BTreeSet<String> {
         let chosen = self.files.iter().filter(|file| roles.contains(&file.role()));

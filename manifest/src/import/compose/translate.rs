@@ -92,7 +92,7 @@ pub fn translate(
     translation.inputs = context.report.inputs.take();
     for (name, service) in all.entries().filter(|(_, service)| replicas(service) == 0) {
         translation.inputs.stopped.insert(valid_name(name));
-        translation.inputs.idle_images.insert(image_name(&project.name, name, service));
+        translation.inputs.add_idle(name, service, image_name(&project.name, name, service));
     }
     translation.warnings = [project.warnings.clone(), context.report.finish()?].concat();
     Ok(translation)

@@ -68,3 +68,9 @@ pub(super) fn restore_step(row: &Option<Row>) -> Option<model::RestoreStep> {
     let Some(Row::Volume(volume)) = row else { return None };
     volume.restore.as_deref().map(|restore| restore.step)
 }
+
+/// The revision of the spec that a deployment has on a cluster.
+pub(super) fn spec_of(row: &Option<Row>) -> Option<model::Revision> {
+    let Some(Row::DeploymentCluster(part)) = row else { return None };
+    Some(*part.runs)
+}
