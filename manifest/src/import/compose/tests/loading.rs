@@ -268,3 +268,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn idle_services_keep_their_names() {
+    let text = "services:
+  web: {image: web}
+  db: {image: web, scale: 0, networks: {default: {aliases: [sql]}}}
+  debug: {image: web, profiles: [debug]}
+";
+    let names = Files::of(text).translation().inputs.idle_names;
+    assert_eq!(Vec::from_iter(names), ["db", "debug", "sql"]);
+}
