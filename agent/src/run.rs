@@ -203,6 +203,8 @@ struct AgentLoop<D: Disk> {
     unsaved_cluster_addresses: Vec<String>,
     /// The text of the file with the key of the shared networks, until it is on the disk.
     unsaved_network_key: Vec<u8>,
+    /// The jobs that the guards' file has as awaiting a dump; `None` until the first turn.
+    awaiting_dumps: Option<Vec<String>>,
     certificates: certificates::Certificates,
     machine: machine::MachineWork,
     peers: peers::PeerWork,
@@ -267,6 +269,7 @@ impl<D: Disk> AgentLoop<D> {
             network_members: None,
             unsaved_cluster_addresses: Vec::new(),
             unsaved_network_key: Vec::new(),
+            awaiting_dumps: None,
             certificates: Default::default(),
             routes: HostRoutes::new(deps.host.clone(), deps.driver.saved_routes()),
             volumes: volumes::VolumeSync::new(deps.volumes.clone(), deps.tenant.clone()),

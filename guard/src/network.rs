@@ -75,6 +75,9 @@ const MEMBERS: &str = "network-members.json";
 pub const CLUSTER_ADDRESSES: &str = "cluster-addresses.json";
 /// The file with the [`NetworkKey`], in the agent's folder.
 pub const NETWORK_KEY: &str = "network-key.json";
+/// The file with a JSON list of the jobs that run for the load of a dump, as `DEPLOYMENT/APPLICATION/SLOT`, in the
+/// agent's folder. The site's clients must not reach them.
+pub const AWAITING_DUMPS: &str = "awaiting-dumps.json";
 /// The address at which containers find their name server, as under Docker.
 pub(crate) const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use api::v1;
 use guard::network::{
-    CLUSTER_ADDRESSES, HOST, HostPort, Member, NETWORK_KEY, NetworkKey, OrderedMembers,
+    AWAITING_DUMPS, CLUSTER_ADDRESSES, HOST, HostPort, Member, NETWORK_KEY, NetworkKey,
+    OrderedMembers,
 };
 use model::Protocol;
 use storage::Disk;
@@ -62,6 +63,36 @@ impl<D: Disk> AgentLoop<D> {
         }
     }
 
+    /// Tells the guards which jobs must get no clients. The file outlasts the agent and a reboot.
+    async fn save_awaiting_dumps(&mut self) {
+        let mut jobs = Vec::new();
+        for (key, _) in self.log.state().jobs() {
+            if self.awaits_dump(key) {
+                jobs.push(format!("{}/{}/{}", key.deployment, key.application, key.slot));
+            }
+        }
+        if self.awaiting_dumps.as_ref() == Some(&jobs) {
+            return;
+        }
+        let path = self.config.data.join(AWAITING_DUMPS);
+        let is_needless = jobs.is_empty()
+            && self.awaiting_dumps.is_none()
+            && self
+                .deps
+                .disk
+                .read_file(&path, ADDRESSES_BYTES_MAX)
+                .await
+                .unwrap_or_default()
+                .is_empty();
+        let text = serde_json::json!(jobs).to_string().into_bytes();
+        if is_needless || self.deps.disk.replace_file(&path, text.into()).await.is_ok() {
+            self.awaiting_dumps = Some(jobs);
+        } else {
+            // The next turn retries it.
+            self.rest.has_work_left = true;
+        }
+    }
+
     /// Writes the members if they have changed. Call it before jobs start.
     pub(super) async fn publish_network_members(&mut self) {
         if !self.unsaved_cluster_addresses.is_empty() {
@@ -69,6 +100,9 @@ impl<D: Disk> AgentLoop<D> {
         }
         if !self.unsaved_network_key.is_empty() {
             Box::pin(self.save_network_key()).await;
+        }
+        if self.backups.is_some() {
+            Box::pin(self.save_awaiting_dumps()).await;
         }
         let (mut members, mut udp_ports) = (OrderedMembers::new(), BTreeSet::new());
         for (key, job) in self.log.state().jobs() {

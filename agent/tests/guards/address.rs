@@ -3,13 +3,13 @@
 use std::process::Command;
 
 use agent::driver::conformance::{must, name, until};
-use agent::driver::{Driver, ExitReason, JobSpec};
+use agent::driver::{Driver, DriverKind, ExitReason, JobSpec};
 use model::Network;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::fixture::{GuardedFixture, marked, wait};
-use crate::network::{open, publishing, server, up};
+use crate::network::{expect, open, publishing, server, up};
 use crate::network_jobs::outcome;
 use crate::relay::{Place, sh};
 
@@ -70,6 +70,39 @@ pub(crate) async fn address_serves_the_site_and_ends_with_its_job() {
     kill_now(guard);
     wait("the address to go", || listed(ADDRESS).is_empty()).await;
     assert!(killed_at.elapsed().as_secs() < 10, "it goes before the end of its lifetime");
+}
+
+fn await_dumps(fixture: &GuardedFixture, specs: &[&JobSpec]) {
+    let jobs = specs.iter().map(|spec| format!("{}/{}/{}", spec.deployment, spec.app, spec.slot));
+    let text = serde_json::to_string(&Vec::from_iter(jobs)).unwrap();
+    std::fs::write(fixture.path("awaiting"), text).unwrap();
+    std::fs::rename(fixture.path("awaiting"), fixture.path(guard::network::AWAITING_DUMPS))
+        .unwrap();
+}
+
+pub(crate) async fn site_reaches_a_server_only_after_the_load_of_its_dump() {
+    let Some(fixture) = open(&[]).await else { return };
+    let (site, second) = (Place::site(), "198.51.100.51");
+    let db = publishing(with_address(&fixture, "db", ADDRESS), 8080);
+    let mut on_host = fixture.plain(DriverKind::Exec, "/bin/sleep".into());
+    on_host.modules[0].args = vec!["600".to_owned()];
+    (on_host.app, on_host.process.address.0) = ("cache".to_owned(), second.to_owned());
+    on_host.stop_grace_ms = 0;
+    await_dumps(&fixture, &[&db, &on_host]);
+    up(&fixture, "db", db).await;
+    fixture.up(&name("cache"), on_host).await;
+    for job in ["db", "cache"] {
+        until_trouble(&fixture, job, None).await;
+    }
+    assert_eq!(listed(second), "");
+    for ip in [ADDRESS, "198.51.100.1"] {
+        assert_ne!(site.run(|| outcome(&format!("tcp {ip}:8080"))), "db");
+    }
+    expect(&fixture, "db", &[("tcp 127.0.0.1:80", "db")]).await;
+
+    await_dumps(&fixture, &[]);
+    assert_eq!(site.run(|| outcome(&format!("tcp {ADDRESS}:8080"))), "db");
+    wait("the address of the job in the host's network", || !listed(second).is_empty()).await;
 }
 
 pub(crate) async fn address_is_held_only_while_it_is_free_and_connected() {

@@ -49,6 +49,7 @@ macro_rules! tests {
 
 const TESTS: &[Test] = &tests![
     address::address_serves_the_site_and_ends_with_its_job,
+    address::site_reaches_a_server_only_after_the_load_of_its_dump,
     address::address_is_held_only_while_it_is_free_and_connected,
     cdi::container_gets_nodes_mounts_variables_groups_and_hooks,
     cdi::container_starts_only_with_an_allowed_and_working_device,

@@ -7,6 +7,7 @@
 //!
 //! Read `claim` (the rules), `arp` (the frames), `interfaces`, then `holder` (the process).
 
+use std::ffi::OsString;
 use std::io::{self, ErrorKind, Read};
 use std::net::{Ipv4Addr, Shutdown};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -17,6 +18,7 @@ use std::time::Duration;
 use caps::{CapSet, Capability};
 
 use self::arp::Mac;
+use super::site::mentions;
 use crate::spec::JobSpec;
 use crate::state::Checks;
 use crate::{GUARD, files};
@@ -39,6 +41,20 @@ pub const LABEL: &str = "muster";
 const PATIENCE: Duration = Duration::from_secs(2);
 /// A job is established after this time without trouble. Until then, trouble of this length makes it unhealthy.
 const TRIAL_MS: u64 = 30_000;
+
+/// The holder's variables for a job whose address waits for its dump: the agent's folder, and the job's name there.
+const ROOT: &str = "MUSTER_ROOT";
+const JOB: &str = "MUSTER_JOB";
+
+/// In the host's network no relay can close a job's ports, so its address waits for the load of a dump. That of a job
+/// which names it cannot, because the job may have to bind it to start.
+fn gate_of(spec: &JobSpec) -> Vec<(&'static str, OsString)> {
+    let may_wait = spec.process.network.is_none()
+        && !mentions(spec, std::slice::from_ref(&spec.process.address.0));
+    let Some(root) = spec.lease.parent().filter(|_| may_wait) else { return Vec::new() };
+    let job = format!("{}/{}/{}", spec.deployment, spec.app, spec.slot);
+    vec![(ROOT, root.as_os_str().to_owned()), (JOB, OsString::from(job))]
+}
 
 /// Whether the guards of this process may hold addresses.
 pub fn is_possible() -> bool {
@@ -157,6 +173,7 @@ impl LastingAddress {
             .args([GUARD, ARGUMENT, text])
             .arg(spec.assignment.to_string())
             .env_clear()
+            .envs(gate_of(spec))
             .stdin(OwnedFd::from(theirs))
             .stdout(Stdio::null())
             .spawn()?;

@@ -81,6 +81,15 @@ impl Peer {
         }
     }
 
+    /// Whether its published ports are closed for the load of a dump. Probes and commands do not pass through them.
+    pub(super) fn is_closed(&self, network: &Network) -> bool {
+        let is_closed = network.site.awaits_dump(&format!("{}/{}", self.deployment, self.id));
+        if is_closed {
+            self.note("dump", || "its ports reject clients until its dump is loaded".to_owned());
+        }
+        is_closed
+    }
+
     /// Waits until its connections have ended or stand still. On a slow link they may hold minutes of data.
     async fn drain(&self) {
         let ended = || async { tokio::join!(self.inward.drained(), self.outward.drained()) };

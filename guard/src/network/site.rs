@@ -1,5 +1,7 @@
-//! The files in which the agent describes the site to its guards: the routing table and the cluster's key.
+//! The files in which the agent describes the site to its guards: the routing table, the cluster's key and the jobs
+//! that await a dump.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::os::unix::fs::MetadataExt;
@@ -10,7 +12,7 @@ use model::{Name, RoutingTable, internal_name};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::{NETWORK_KEY, NetworkKey};
+use super::{AWAITING_DUMPS, NETWORK_KEY, NetworkKey};
 use crate::layout::{ENDPOINTS, ROUTES};
 use crate::spec::JobSpec;
 
@@ -50,6 +52,8 @@ pub(crate) struct Site {
     table: watch::Sender<Arc<RoutingTable>>,
     key_file: AgentFile,
     key: Mutex<Arc<NetworkKey>>,
+    awaiting_file: AgentFile,
+    awaiting: Mutex<BTreeSet<String>>,
 }
 
 impl Site {
@@ -60,6 +64,8 @@ impl Site {
             table: watch::Sender::new(Arc::default()),
             key_file: AgentFile::new(root.join(NETWORK_KEY)),
             key: Mutex::default(),
+            awaiting_file: AgentFile::new(root.join(AWAITING_DUMPS)),
+            awaiting: Mutex::default(),
         }
     }
 
@@ -88,6 +94,15 @@ impl Site {
         Arc::clone(&known)
     }
 
+    /// Whether a job has only a part of its data, or would lose the rows that a client writes now.
+    pub(super) fn awaits_dump(&self, job: &str) -> bool {
+        let mut known = storage::lock(&self.awaiting);
+        if let Some(Ok(jobs)) = self.awaiting_file.read_changed::<BTreeSet<String>>() {
+            *known = jobs;
+        }
+        known.contains(job)
+    }
+
     /// The name of this host.
     pub(crate) fn host(&self) -> Option<Name> {
         Name::new(&self.key().host).ok()
@@ -97,11 +112,16 @@ impl Site {
     pub(crate) fn is_named_in(&self, spec: &JobSpec) -> bool {
         let table = self.table();
         let names = Vec::from_iter(table.applications.keys().filter_map(|key| internal_name(key)));
-        let of_modules = spec
-            .modules
-            .iter()
-            .flat_map(|module| module.env.iter().map(|(_, value)| value).chain(&module.args));
-        let mut texts = of_modules.chain(&spec.process.command).chain(spec.process.files.values());
-        texts.any(|text| names.iter().any(|name| text.contains(name.as_str())))
+        mentions(spec, &names)
     }
+}
+
+/// Whether a variable, an argument or a file of a job has one of these texts.
+pub(super) fn mentions(spec: &JobSpec, wanted: &[String]) -> bool {
+    let of_modules = spec
+        .modules
+        .iter()
+        .flat_map(|module| module.env.iter().map(|(_, value)| value).chain(&module.args));
+    let mut texts = of_modules.chain(&spec.process.command).chain(spec.process.files.values());
+    texts.any(|text| wanted.iter().any(|part| text.contains(part.as_str())))
 }

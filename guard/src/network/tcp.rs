@@ -95,6 +95,9 @@ pub(super) async fn relay_inwards(
     loop {
         let (client, from) = accept(&listener).await;
         reset_on_close(&client, true);
+        if peer.is_closed(&network) {
+            continue;
+        }
         if port.cluster_only && !is_of_cluster(&network, &client, from) {
             peer.note("unpublished", || {
                 let (client, target) = (from.ip(), port.target);

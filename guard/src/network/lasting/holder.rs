@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram, UnixStream};
+use std::path::Path;
 use std::process::ExitCode;
 
 use nix::ifaddrs::getifaddrs;
@@ -16,8 +17,9 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::arp::{ETHER_TYPE, FRAME_BYTES, Frame};
 use super::claim::{Action, Claim};
 use super::interfaces::{Interfaces, Link};
-use super::{LABEL, Trouble};
+use super::{JOB, LABEL, ROOT, Trouble};
 use crate::files::boottime_ms;
+use crate::network::Site;
 use crate::network::netlink::Netlink;
 use crate::running_job::readable;
 
@@ -45,8 +47,22 @@ fn hold(ip: &str, assignment: &str) -> io::Result<()> {
         lock: None,
         wire: None,
     };
-    let served = holder.serve(UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?));
+    let mut guard = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    await_dump(&mut guard)?;
+    let served = holder.serve(guard);
     holder.release().and(served)
+}
+
+/// Returns once the job has its data, or has ended. It reports no trouble meanwhile, because the load needs a ready job.
+fn await_dump(guard: &mut UnixStream) -> io::Result<()> {
+    let (Some(root), Ok(job)) = (std::env::var_os(ROOT), std::env::var(JOB)) else { return Ok(()) };
+    let site = Site::new(Path::new(&root));
+    if site.awaits_dump(&job) {
+        guard.write_all(b"null\n")?;
+    }
+    let pause = PollTimeout::try_from(LOOK_MS).unwrap_or(PollTimeout::MAX);
+    while site.awaits_dump(&job) && !readable(&[guard.as_fd()], pause)?[0] {}
+    Ok(())
 }
 
 /// A socket for the ARP frames of a link.

@@ -62,6 +62,9 @@ pub(crate) async fn relay_inwards(
             path.send_inwards(&data);
             continue;
         }
+        if peer.is_closed(&network) {
+            continue;
+        }
         let mut from = network.appearance(&peer, ends.client);
         // The container's answers have to find one flow, also if a client asks at two addresses of the host.
         let other =
