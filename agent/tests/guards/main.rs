@@ -74,7 +74,7 @@ const TESTS: &[Test] = &tests![
     exec::job_over_its_memory_limit_reports_oom,
     limits::job_and_its_commands_are_filtered,
     limits::job_survives_a_child_at_its_limits,
-    members::only_members_reach_the_unpublished_ports_of_a_ready_container,
+    members::only_members_reach_the_unpublished_ports_of_a_container,
     exec::job_without_limits_is_counted,
     exec::exit_shows_that_the_job_was_never_ready,
     exec::logs_are_bounded,

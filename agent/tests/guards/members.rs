@@ -32,7 +32,7 @@ fn write_table(fixture: &GuardedFixture, host: &str, ready: bool) {
     fs::rename(fixture.path("table"), fixture.path("routes/endpoints.json")).unwrap();
 }
 
-pub(crate) async fn only_members_reach_the_unpublished_ports_of_a_ready_container() {
+pub(crate) async fn only_members_reach_the_unpublished_ports_of_a_container() {
     let Some(fixture) = open(&[]).await else { return };
     let key = json!({"host": "h1", "key": vec![7; 32]});
     fs::write(fixture.path("network-key.json"), key.to_string()).unwrap();
@@ -58,9 +58,11 @@ pub(crate) async fn only_members_reach_the_unpublished_ports_of_a_ready_containe
     expect(&fixture, "sibling", &steps).await;
 
     // In the first table the caller finds a way, but the container there is not the one that serves.
-    for (host, ready, result) in [("h2", true, REFUSED), ("h1", false, REFUSED), ("h1", true, "db")]
-    {
+    for (host, ready, result) in [("h2", true, REFUSED), ("h1", true, "db"), ("h1", false, "db")] {
         write_table(&fixture, host, ready);
         expect(&fixture, "web", &[("tcp db:80", result)]).await;
     }
+    let awaiting = json!([format!("store/db/{}", member(&fixture, "db", "back").slot)]);
+    fs::write(fixture.path(guard::network::AWAITING_DUMPS), awaiting.to_string()).unwrap();
+    expect(&fixture, "web", &[("tcp db:80", REFUSED)]).await;
 }

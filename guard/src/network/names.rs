@@ -127,7 +127,7 @@ impl Network {
         copies.iter().any(|copy| !peer.is_internal || !copy.access.shared.is_disjoint(&peer.shared))
     }
 
-    /// The ready copies of an application that a container reaches at a port, in the order in which to try them.
+    /// The copies of an application that a container reaches at a port, in the order in which to try them.
     pub(super) fn targets(
         &self,
         peer: &Peer,
@@ -138,7 +138,7 @@ impl Network {
         let (table, host) = (self.site.table(), self.site.host());
         let mut ways = table.ways(key, protocol, port, peer.caller(host.as_ref()));
         let copies = table.serving(key);
-        if copies.is_empty() {
+        if ways.is_empty() && copies.is_empty() {
             peer.note("unready", || format!("cannot reach {}: it is not ready", shown(key)));
         } else if ways.is_empty() {
             peer.note("closed", || {

@@ -177,7 +177,7 @@ fn way_to(
         let network = access.common_network(caller).filter(|_| access.members_port != 0)?;
         Some(Way { network: Some(network.clone()), ..through_host(access.members_port)? })
     };
-    if caller.is_internal {
+    if caller.is_internal || !copy.first()?.ready {
         return as_member();
     }
     let published = |is_inside: bool| {
@@ -230,15 +230,32 @@ impl RoutingTable {
         self.applications.get(key).map(|service| service.copies.as_slice()).unwrap_or_default()
     }
 
+    /// Among the copies that are ready, or among the others, the entries of each slot's newest one.
+    fn newest(&self, key: &str, ready: bool) -> Vec<&Endpoint> {
+        let copies = self.copies_of(key).iter().filter(|copy| copy.ready == ready);
+        let mut all = Vec::from_iter(copies.filter(|copy| !copy.access.superseded));
+        // The copies of a slot are in the order of their age, so the newest one stays in the map.
+        let newest = BTreeMap::from_iter(all.iter().map(|&copy| (&copy.slot, &copy.host)));
+        all.retain(|copy| newest.get(&copy.slot) == Some(&&copy.host));
+        all
+    }
+
     /// The entries that get connections: the newest ready copy of each slot, with those of lost hosts last.
     pub fn serving(&self, key: &str) -> Vec<&Endpoint> {
-        let copies = self.copies_of(key).iter();
-        let mut ready = Vec::from_iter(copies.filter(|copy| copy.ready && !copy.access.superseded));
-        // The copies of a slot are in the order of their age, so the newest one stays in the map.
-        let newest = BTreeMap::from_iter(ready.iter().map(|&copy| (&copy.slot, &copy.host)));
-        ready.retain(|copy| newest.get(&copy.slot) == Some(&&copy.host));
+        let mut ready = self.newest(key, true);
         ready.sort_by_key(|copy| copy.host_lost);
         ready
+    }
+
+    /// The entries that get the connections of members. While no copy is ready, they reach the others too, because
+    /// their probes may pass only once they have reached each other.
+    pub fn serving_members(&self, key: &str) -> Vec<&Endpoint> {
+        let mut all = self.serving(key);
+        if all.is_empty() {
+            all = self.newest(key, false);
+            all.retain(|copy| !copy.host_lost);
+        }
+        all
     }
 
     /// The ways to a port of an application: at most one for each copy, in the order of [`Self::serving`].
@@ -249,7 +266,8 @@ impl RoutingTable {
         port: u16,
         caller: NameCaller<'_>,
     ) -> Vec<Way> {
-        let serving = self.serving(key);
+        let serving =
+            if protocol == Protocol::Tcp { self.serving_members(key) } else { self.serving(key) };
         let copies = serving.chunk_by(|first, second| first.is_same_copy(second));
         copies.filter_map(|copy| way_to(copy, protocol, port, caller)).collect()
     }

@@ -85,7 +85,10 @@ async fn admit(
         });
         return Ok(());
     };
-    if !peer.shared.contains(&call.network) || !is_serving(&network, &peer) {
+    if !peer.shared.contains(&call.network)
+        || peer.is_closed(&network)
+        || !is_serving(&network, &peer)
+    {
         return Ok(());
     }
     let Some(owner) = Owner::new(peer.clone(), Direction::Inward) else { return Ok(()) };
@@ -97,10 +100,11 @@ async fn admit(
     Ok(())
 }
 
-/// Whether this host's table has the container as ready. That of the caller may be older.
+/// Whether this host's table leads members to the container. That of the caller may be older.
 fn is_serving(network: &Network, peer: &Peer) -> bool {
     let Some((application, slot)) = peer.id.split_once('/') else { return false };
     let (table, host) = (network.site.table(), network.site.host());
     let key = format!("{}/{application}", peer.deployment);
-    table.serving(&key).iter().any(|copy| copy.slot == slot && Some(&copy.host) == host.as_ref())
+    let copies = table.serving_members(&key);
+    copies.iter().any(|copy| copy.slot == slot && Some(&copy.host) == host.as_ref())
 }

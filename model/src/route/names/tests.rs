@@ -117,6 +117,20 @@ fn only_members_reach_unpublished_ports() {
 }
 
 #[test]
+fn only_members_reach_an_unready_copy_and_only_while_none_is_ready() {
+    let (shop, none) = (shop(), BTreeSet::new());
+    let unready = |host: u8| Endpoint { ready: false, ..copy(host) };
+    let hosts = |copies: &[Endpoint]| {
+        let ways = table(&["data/db"], copies).ways("data/db", Protocol::Tcp, 5432, caller(&shop));
+        Vec::from_iter(ways.iter().map(|way| format!("{}:{}", way.host, way.port)))
+    };
+    assert_eq!(hosts(&[unready(1), unready(2)]), ["h2:20001"]);
+    assert_eq!(hosts(&[copy(1), unready(2)]), ["h1:20000"]);
+    assert!(hosts(&[unready(1), Endpoint { host_lost: true, ..unready(2) }]).is_empty());
+    assert!(ports(&table(&["data/db"], &[unready(1)]), 5432, caller(&none)).is_empty());
+}
+
+#[test]
 fn a_host_known_by_its_loopback_is_reached_only_from_itself() {
     let (none, host) = (BTreeSet::new(), name("h1"));
     let table = table(&["data/db"], &[Endpoint { address: "127.0.0.1".to_owned(), ..copy(1) }]);
