@@ -106,7 +106,7 @@ def deploy():
 
 def check_access():
     def fetch(job, name):
-        wget = begin("exec", f"{job}/0", "--", "wget", "-T", "30", "-qO-", f"http://{name}/")
+        wget = begin("exec", f"{job}/0", "--", "wget", "-qO-", f"http://{name}/")
         wget.wait(120)
         return wget.output().decode() + wget.errors()
 
