@@ -16,7 +16,7 @@ from world import begin, done, finish, is_in_contact, muster, shell, start_node,
 HOSTS = {"h1": "192.168.7.11", "h2": "192.168.7.12", "h3": "192.168.7.13"}
 SPARE, TILL, ADDRESS = "192.168.7.14", "192.168.7.20", "192.168.7.50"
 SHOP = Path(__file__).resolve().parent / "shop"
-SETTINGS = ["--set", "session.retry_max_ms=2000", "--set", "tuning.settle_ms=5000"]
+SETTINGS = ["--set", "tuning.settle_ms=5000"]
 
 
 def mac_of(machine):
@@ -62,28 +62,38 @@ def check(step, holder):
     done(f"{step}; all {len(acknowledged)} acknowledged rows are there")
 
 
-def check_no_sale_has_failed(since):
-    until("the till has made more sales", 120, lambda: len(till.since(since)) >= 25)
+def check_no_sale_has_failed(since, count=25):
+    until("the till has made more sales", 120, lambda: len(till.since(since)) >= count)
     sales = till.since(since)
     until("the sales have ended", 60, lambda: all(sale.ended for sale in sales))
     failed = [f"{sale.began - since:.1f}" for sale in sales if not sale.is_acknowledged]
     assert not failed, f"sales have failed after {failed} s"
 
 
+def readiness(deployment, host):
+    """The moment at which the guards noted that both jobs of a project are ready. The API would show it later."""
+    with suppress(OSError):
+        files = list(Path(host, "jobs").glob(f"{deployment}.*/state.json"))
+        states = [json.loads(file.read_text()) for file in files]
+        if len(states) == 2 and all(state["phase"] == "running" and not state["unready"] for state in states):
+            return max(file.stat().st_mtime for file in files) - time.time() + time.monotonic()
+    return None
+
+
 def move(deployment, host, *command):
-    """Runs a command that moves a deployment. Returns the seconds from the readiness of its jobs to the next sale."""
+    """Runs a command that moves a deployment. Returns the seconds from the readiness of its jobs to the end of the next sale."""
     moving = begin(*command, "--yes", "--wait=5m")
 
     def has_arrived():
         assert not moving.poll(), f"{command}: {moving.errors()}"
-        return runs_on(deployment, host) and time.monotonic()
+        return readiness(deployment, host)
 
-    ready = until(f"{deployment} runs on {host}", 300, has_arrived)
+    ready = until(f"{deployment} is ready on {host}", 300, has_arrived)
     served = min(sale.ended for sale in until("the till is served again", 120, lambda: till.acknowledged(ready)))
-    later = until("the till stays served", 120, lambda: till.acknowledged(served)[9:] and till.acknowledged(served)[:10])
-    # On a busy machine the sale itself takes long, as do those that follow it.
-    assert served - ready < 3 + max(sale.ended - sale.began for sale in later), f"the till is served {served - ready:.1f} s after readiness"
+    assert served - ready < 3, f"the till is served {served - ready:.1f} s after readiness"
     finish(moving)
+    assert runs_on(deployment, host)
+    check_no_sale_has_failed(served, 10)
     return served - ready
 
 
