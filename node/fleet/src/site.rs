@@ -28,13 +28,17 @@ impl<'a> FleetView<'a> {
             Some(copy) => self.state.address_of(key, &copy.scheduled.workload),
             None => self.state.address_of(key, &job.workload),
         }?;
+        let error = copy.and_then(|copy| copy.current.as_ref()?.error.as_deref());
         let trouble = match copy {
             Some(copy) if self.is_lost(&copy.host) => "its host is out of contact",
             Some(copy) if answers(copy) => {
-                let error = copy.current.as_ref().and_then(|current| current.error.as_deref());
                 error.filter(|error| error.reason == ADDRESS).map_or("", |error| &error.text)
             }
-            _ => self.cause(key, job).map_or("its job is not ready", |cause| cause.text),
+            // A job that is not ready has no cause in its first minute, but its report has the reason.
+            _ => match self.cause(key, job) {
+                Some(cause) => cause.text,
+                None => error.map_or("its job is not ready", |error| error.text.as_str()),
+            },
         };
         Some(v1::SiteAddress {
             address,
@@ -76,7 +80,7 @@ fn site_name(table: &RoutingTable, key: &str, copies: &[Endpoint]) -> Option<v1:
 #[cfg(test)]
 mod tests {
     use crate::testing::{Fleet, shop};
-    use model::{Command, RoutingTable};
+    use model::{Command, Phase, RoutingTable};
     use node_core::testing::{digest, name, package};
     use serde_json::json;
 
@@ -113,6 +117,7 @@ mod tests {
         spec.package = name("till");
         fleet.user(stored);
         fleet.user(deployed);
+        (fleet.crashed, fleet.reason) = (Phase::Starting, "UNREADY");
         fleet.settle(|cluster| cluster.meta.name.as_str() == "c02");
         fleet.lose("h03", 1_000);
 

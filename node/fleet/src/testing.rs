@@ -18,6 +18,8 @@ pub struct Fleet {
     pub now: Timestamp,
     /// The phase that a job reports when it crashes.
     pub crashed: Phase,
+    /// The reason that it reports then.
+    pub reason: &'static str,
     /// The rows that its commands have changed.
     pub changed: Vec<model::Key>,
 }
@@ -29,6 +31,7 @@ impl Fleet {
             tenant: name("acme"),
             now: Timestamp(1_000_000),
             crashed: Phase::Failing,
+            reason: "CRASHED",
             changed: Vec::new(),
         };
         fleet.user(tenant("acme"));
@@ -127,7 +130,7 @@ impl Fleet {
             let (copy, error) = (
                 &job.placements[0],
                 JobError {
-                    reason: "CRASHED".into(),
+                    reason: self.reason.into(),
                     text: "exit code 1".into(),
                     retryable: self.crashed == Phase::Failing,
                     attempt: 1,
