@@ -82,10 +82,18 @@ pub async fn try_ports(ports: Vec<RemotePort>) -> Vec<(RemotePort, io::Result<()
 
 async fn try_port(port: RemotePort) -> (RemotePort, io::Result<()>) {
     let outcome = match timeout(CONNECT_MAX, TcpStream::connect(port.address)).await {
-        Ok(connected) => connected.map(drop),
+        Ok(connected) => reset_as_reached(connected.map(drop)),
         Err(_) => Err(ErrorKind::TimedOut.into()),
     };
     (port, outcome)
+}
+
+/// A reset follows a complete handshake, so no firewall is in the way. A guard sends it to strangers, and while its job does not listen.
+fn reset_as_reached(outcome: io::Result<()>) -> io::Result<()> {
+    match outcome {
+        Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(()),
+        other => other,
+    }
 }
 
 /// The details of problems by their names.
@@ -150,11 +158,7 @@ impl Attempts {
         for (port, outcome) in outcomes {
             // A job itself may refuse, for example on a port that it uses for UDP.
             let has_failed = outcome.is_err_and(|error| {
-                port.is_for_members
-                    || !matches!(
-                        error.kind(),
-                        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset
-                    )
+                port.is_for_members || error.kind() != ErrorKind::ConnectionRefused
             });
             if has_failed {
                 self.failed.insert(port.address);
@@ -250,6 +254,12 @@ mod tests {
         assert_eq!(round(None), (2, None));
         assert_eq!(round(Some(ErrorKind::ConnectionRefused)), (1, None));
         assert_eq!(round(Some(ErrorKind::ConnectionRefused)), (1, Some(20001)));
+    }
+
+    #[test]
+    fn reset_is_an_answer_and_refusal_is_not() {
+        assert!(reset_as_reached(Err(ErrorKind::ConnectionReset.into())).is_ok());
+        assert!(reset_as_reached(Err(ErrorKind::ConnectionRefused.into())).is_err());
     }
 
     #[tokio::test]
