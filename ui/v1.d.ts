@@ -306,6 +306,7 @@ export type ApplicationSettings = {
   publish: { [key: string]: PublishedPort };
   failover_without_data?: boolean;
   network: string;
+  address?: string;
 };
 
 export type ApplyClusterRequest = {
@@ -2321,6 +2322,7 @@ export type Network = {
   disabled: boolean;
   host_loopback: boolean;
   host: boolean;
+  shared: string[];
 };
 
 export type NewerJob = {
@@ -2787,6 +2789,7 @@ export type Process = {
   stdin_open: boolean;
   failover_without_data?: boolean;
   file_permissions: { [key: string]: string };
+  address: string;
 };
 
 export type ProductHistory = {
