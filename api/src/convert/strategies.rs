@@ -123,12 +123,8 @@ fn migration(name: &Name, command: &[String]) -> model::Migration {
     }
 }
 
-/// Sets only some fields, so that a new field needs no change here.
-fn process() -> BoxedStrategy<Process> {
-    let words = || vec("[a-z]{0,3}", 0..3);
-    let texts =
-        ("[a-z]{0,3}", "[a-z/]{0,3}", "[A-Z]{0,3}", btree_map("[a-z/]{1,3}", "[a-z]{0,3}", 0..3));
-    let volume = ("[a-z/]{1,3}", "[a-z/]{0,3}", any::<bool>(), proptest::option::of(name()))
+fn mounted_volume() -> BoxedStrategy<Volume> {
+    ("[a-z/]{1,3}", "[a-z/]{0,3}", any::<bool>(), proptest::option::of(name()))
         .prop_map(|(path, host_path, read_only, name)| Volume {
             path,
             host_path,
@@ -137,8 +133,17 @@ fn process() -> BoxedStrategy<Process> {
             no_copy: (!read_only).into(),
             external: read_only.into(),
             ..Default::default()
-        });
-    let more = (vec(volume, 0..3), words(), vec(name(), 0..3), any::<bool>(), "[a-z]{0,3}");
+        })
+        .boxed()
+}
+
+/// Sets only some fields, so that a new field needs no change here.
+fn process() -> BoxedStrategy<Process> {
+    let words = || vec("[a-z]{0,3}", 0..3);
+    let texts =
+        ("[a-z]{0,3}", "[a-z/]{0,3}", "[A-Z]{0,3}", btree_map("[a-z/]{1,3}", "[a-z]{0,3}", 0..3));
+    let more =
+        (vec(mounted_volume(), 0..3), words(), vec(name(), 0..3), any::<bool>(), "[a-z]{0,3}");
     (words(), words(), texts, more)
         .prop_map(|(command, args, texts, more)| {
             let (user, working_dir, stop_signal, files) = texts;

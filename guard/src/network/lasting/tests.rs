@@ -1,3 +1,5 @@
+//! Taking, holding and giving up an address, without a network or a clock.
+
 use std::net::Ipv4Addr;
 use std::ops::Range;
 

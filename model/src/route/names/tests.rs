@@ -1,3 +1,5 @@
+//! The names of a routing table, and the ways that they lead.
+
 use super::*;
 use crate::Service;
 
