@@ -101,7 +101,7 @@ fn check_no_namesake(name: &str, hosts: &[Value]) -> Result<(), Failure> {
             "if it is {name}, run {steps}, with the serial number in its /sys/class/dmi/id/product_serial; \
              without one, join it with a token without --approval; `muster host approve {waiting}` admits it as another host"
         );
-        return Err(Failure::of(exit::ERROR, "CONFLICT", message, &remedy));
+        return Err(Failure::of(exit::ERROR, "NOT_WAITING", message, &remedy));
     }
     Ok(())
 }
