@@ -15,7 +15,7 @@ not_in_nav: /index.md
 nav:
   - Start: [packaging.md, tour.md, getting-started.md, concepts.md, console.md]
   - Deploy:
-      [containers.md, compose.md, docker.md, charts.md, rollouts.md, git.md, environments.md, secrets.md, volumes.md, routes.md, networks.md, groups.md,
+      [containers.md, compose.md, docker.md, charts.md, rollouts.md, git.md, environments.md, secrets.md, volumes.md, routes.md, networks.md, site-services.md, groups.md,
        tasks.md, databases.md]
   - Operate:
       [cluster.md, onboarding.md, network-access.md, infrastructure.md, peers.md, kubernetes.md, proxies.md, remote-access.md, backups.md, upgrades.md,
