@@ -4,10 +4,11 @@
 use super::{
     Steps,
     containers::{Registry, layout, output},
+    developer::manifest,
     web::fetch,
 };
 use crate::BINARY;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -131,7 +132,19 @@ impl Market {
     fn submit(&self, version: &str, is_healthy: bool) {
         let image = layout(self.cluster.root(), version, is_healthy);
         self.registry.push(&self.cluster, &image, &format!("acme/web:{version}"));
-        self.run(&format!("acme release submit shop@{version} --image web:{version}")).ok();
+        if version != "1.0" {
+            self.run(&format!("acme release submit shop@{version} --image web:{version}")).ok();
+            return;
+        }
+        // The server takes its port from a label, so it needs the host's network. Later versions keep that.
+        let application = json!({
+            "name": "web", "version": version, "driver": "container", "image": "web:1.0", "numPartitions": 1, "network": "host",
+        });
+        let spec = json!({ "version": version, "applications": [application] });
+        let file = self.cluster.root().join("shop.yaml");
+        fs::write(&file, manifest("Package", "shop", &spec)).unwrap();
+        self.run(&format!("acme apply -f {}", file.display())).ok();
+        self.run("acme release submit shop@1.0").ok();
     }
 
     /// Fetches the vendor's statement as a referrer of the image, and verifies it without muster.
