@@ -29,6 +29,7 @@ use super::layout::{ContainerImage, LAYERS};
 use super::secrets::SecretVariable;
 use super::spec::{JobSpec, ModuleSpec};
 
+mod apparmor;
 mod cdi;
 mod content;
 pub(crate) mod enter;

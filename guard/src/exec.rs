@@ -164,6 +164,7 @@ pub(crate) fn launch_container(
     isolation: &mut Isolation,
 ) -> io::Result<LaunchedJob> {
     let mut container = Container::of(dir, spec)?;
+    isolation.shortfalls.extend(container.load_apparmor_profile());
     let hooks = HookServer::start(dir, &container.cdi)?;
     let mut network = NetworkLink::open(spec)?;
     let is_nested = network.as_ref().is_some_and(NetworkLink::is_rootless);

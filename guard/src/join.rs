@@ -115,6 +115,9 @@ fn become_command(dir: &Path, command: &str) -> io::Result<io::Error> {
     for file in &plan.join {
         fs::write(file, "0")?;
     }
+    if let Some(container) = &plan.container {
+        container.request_apparmor_profile();
+    }
     let init = InitProcess::pid_in(dir)?;
     let (user, mounts) = (other_namespace(init, "user")?, other_namespace(init, "mnt")?);
     if let Some(mounts) = mounts {

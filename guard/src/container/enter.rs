@@ -61,6 +61,7 @@ fn enter(socket: &UnixStream) -> io::Error {
         if container.options.read_only_root {
             remount(&container.root(), MsFlags::MS_RDONLY)?;
         }
+        container.request_apparmor_profile();
         change_root(&container.root())?;
         setsid()?;
         let input = input.map_or_else(|| container.standard_input(), |file| Ok(file.into()))?;
@@ -188,6 +189,8 @@ impl Container {
             setns(outer, CloneFlags::CLONE_NEWPID)?;
         }
         let mut hooks = self.begin_host_hooks()?;
+        // For the commands of probes. The host's `/proc` is gone once the child has the plan.
+        self.request_apparmor_profile();
         // Root in the container could otherwise write into this process, which keeps its rights.
         prctl::set_dumpable(false)?;
         let mut plan = self.clone();
