@@ -3,8 +3,8 @@
 use super::{cut, rows::job_phase};
 use api::job_reason::without_retry_note;
 use model::{
-    Cluster, Contact, Deployment, ForwardRecord, Host, HostState, Job, JobKey, Key, Meta,
-    ObjectKind, Phase, RolloutPhase, Row, RowChange, SourceSync, StoredVolume,
+    Cluster, Contact, Deployment, ForwardRecord, Host, HostRun, HostRunState, HostState, Job,
+    JobKey, Key, Meta, ObjectKind, Phase, RolloutPhase, Row, RowChange, SourceSync, StoredVolume,
 };
 
 const TEXT_MAX: usize = 1_000;
@@ -202,9 +202,17 @@ fn host(before: &Host, after: &Host) -> Option<String> {
         (after.state == HostState::Untrusted && before.state != after.state, "distrusted"),
         (before.capacity != after.capacity && was == is, "changed its capacity"),
     ];
-    let texts: Vec<_> =
-        all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text).collect();
+    let texts = all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
+    let texts: Vec<_> = texts.chain(halted_operations(before, after)).collect();
     (!texts.is_empty()).then(|| texts.join(", "))
+}
+
+/// The runs that have just failed, each of which halts its operation.
+fn halted_operations(before: &Host, after: &Host) -> Vec<String> {
+    let mark = |run: &HostRun| (run.uid, run.state, run.since);
+    let failed = after.runs.iter().filter(|run| run.state == HostRunState::Failed);
+    let new = failed.filter(|run| before.runs.iter().all(|known| mark(known) != mark(run)));
+    new.map(|run| format!("failed, and halts operation {}: {}", run.operation, run.text)).collect()
 }
 
 fn deployment(before: &Deployment, after: &Deployment) -> Option<String> {
