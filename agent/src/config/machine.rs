@@ -4,15 +4,19 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// The machine itself. Commands are run by `sh -c`; an empty one forbids its operation.
+/// The machine itself. Commands are run by `sh -c`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MachineConfig {
-    /// This command reboots the machine.
+    /// If true, operations may reboot the machine with systemd.
+    pub allow_reboot: bool,
+    /// If true, operations may update Debian or Ubuntu with apt.
+    pub allow_os_update: bool,
+    /// This command reboots the machine in another way. Setting it allows reboots.
     pub reboot_command: String,
-    /// This command installs the updates of the operating system.
+    /// This command installs the updates of the operating system, and `apt` names the built-in way. Setting it allows updates.
     pub update_command: String,
-    /// This command prints one line for each update that `update_command` would install.
+    /// This command prints one line for each update that `update_command` would install, and `apt` names the built-in way.
     pub check_command: String,
     /// This command tells the boot loader to keep the running system: docs/infrastructure.md#two-system-slots.
     pub commit_command: String,
@@ -115,6 +119,8 @@ impl HostKubernetesConfig {
 impl Default for MachineConfig {
     fn default() -> Self {
         Self {
+            allow_reboot: false,
+            allow_os_update: false,
             reboot_command: String::new(),
             update_command: String::new(),
             check_command: String::new(),
@@ -135,7 +141,8 @@ impl Default for MachineConfig {
 impl MachineConfig {
     /// Returns the first invalid setting and the reason.
     pub(super) fn validate(&self) -> Result<(), (&'static str, &'static str)> {
-        let has_others = !self.reboot_command.is_empty() && !self.check_command.is_empty();
+        let can_reboot = self.allow_reboot || !self.reboot_command.is_empty();
+        let has_others = can_reboot && !self.check_command.is_empty();
         if !self.commit_command.is_empty() && !has_others {
             return Err(("host.commit_command", "it needs reboot_command and check_command"));
         }

@@ -5,16 +5,20 @@ use std::{
     fs::{self, File},
     io,
     path::Path,
+    pin::pin,
     process::{ExitStatus, Stdio},
     time::Duration,
 };
 use tokio::{
     process::{Child, Command},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
-/// A command is not killed afterwards: that could leave packages half installed.
-const TIMEOUT: Duration = Duration::from_secs(45 * 60);
+/// The longest time without progress. A command is not killed afterwards: that could leave packages half installed.
+const STALL: Duration = Duration::from_mins(45);
+const LOOK_EVERY: Duration = Duration::from_mins(1);
+/// apt prints nothing while it downloads a file into one of these folders.
+const DOWNLOADS: [&str; 2] = ["/var/cache/apt/archives/partial", "/var/lib/apt/lists/partial"];
 
 /// Names and values of the environment variables that a command gets.
 pub(super) type Variables = [(&'static str, OsString)];
@@ -27,8 +31,32 @@ fn start(command: &str, variables: &Variables, output: File, errors: File) -> io
     shell.stdin(Stdio::null()).stdout(output).stderr(errors).spawn()
 }
 
-async fn in_time<T>(work: impl Future<Output = T>, message: &str) -> io::Result<T> {
-    timeout(TIMEOUT, work).await.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, message))
+/// A number that changes while a command prints or downloads.
+fn progress(output: &Path) -> u64 {
+    let downloads = DOWNLOADS.into_iter().flat_map(fs::read_dir).flatten().flatten();
+    let files = downloads.map(|entry| entry.path()).chain([output.to_owned()]);
+    files.flat_map(fs::metadata).map(|file| file.len()).sum()
+}
+
+/// Waits for as long as `progress` keeps changing.
+async fn unless_stalled<T>(
+    work: impl Future<Output = T>,
+    progress: impl Fn() -> u64,
+    subject: &str,
+) -> io::Result<T> {
+    let mut work = pin!(work);
+    let (mut seen, mut since) = (progress(), Instant::now());
+    while since.elapsed() < STALL {
+        if let Ok(result) = timeout(LOOK_EVERY, &mut work).await {
+            return Ok(result);
+        }
+        let now = progress();
+        if now != seen {
+            (seen, since) = (now, Instant::now());
+        }
+    }
+    let message = format!("{subject} has made no progress for 45 minutes");
+    Err(io::Error::new(io::ErrorKind::TimedOut, message))
 }
 
 /// Process id and start time of a process that runs.
@@ -45,7 +73,7 @@ pub(super) async fn wait_for_earlier(log: &Path) -> io::Result<()> {
             sleep(Duration::from_secs(1)).await;
         }
     };
-    in_time(ended, "an earlier command is still running").await
+    unless_stalled(ended, || progress(log), "an earlier command is still running, and").await
 }
 
 fn note_start(child: &Child, log: &Path) -> io::Result<()> {
@@ -63,7 +91,7 @@ pub(super) async fn run(
     let file = File::create(log)?;
     let mut child = start(command, variables, file.try_clone()?, file)?;
     note_start(&child, log)?;
-    in_time(child.wait(), "it did not finish within 45 minutes").await?
+    unless_stalled(child.wait(), || progress(log), "it").await?
 }
 
 /// The lines that a command prints into `output`; `None` if it fails. Its errors go to that name with `.log`.
@@ -73,7 +101,7 @@ pub(super) async fn lines(command: &str, output: &Path) -> Option<Vec<String>> {
     let errors = File::create(output.with_extension("log")).ok()?;
     let mut child = start(command, &[], File::create(output).ok()?, errors).ok()?;
     note_start(&child, output).ok()?;
-    let status = timeout(TIMEOUT, child.wait()).await.ok()?.ok()?;
+    let status = unless_stalled(child.wait(), || progress(output), "it").await.ok()?.ok()?;
     let text = fs::read(output).ok().filter(|_| status.success())?;
     Some(
         String::from_utf8_lossy(&text)
@@ -93,4 +121,19 @@ pub(super) fn last_words(log: &Path) -> String {
         .rfind(|line| !line.trim().is_empty())
         .map(|line| format!(": {line:.300}"))
         .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Instant, sleep, unless_stalled};
+
+    #[tokio::test(start_paused = true)]
+    async fn command_may_take_as_long_as_it_makes_progress() {
+        for (active_minutes, ends) in [(600, true), (500, false)] {
+            let begun = Instant::now();
+            let progress = || (begun.elapsed().as_secs() / 60).min(active_minutes);
+            let result = unless_stalled(sleep(Duration::from_hours(10)), progress, "it").await;
+            assert_eq!(result.is_ok(), ends);
+        }
+    }
 }

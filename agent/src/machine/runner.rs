@@ -31,6 +31,8 @@ use tokio::{
 /// Attempts of a command or a download.
 const ATTEMPTS: u32 = 3;
 const POLL: Duration = Duration::from_millis(200);
+/// The interval of reports about a long command.
+const REPORT_MINUTES: u64 = 10;
 
 /// The name of a problem of the host.
 const UPGRADE_UNDONE: &str = "its upgraded agent kept failing";
@@ -75,6 +77,7 @@ impl OperationRunner {
         let (tell, situation) = watch::channel(OperationInput::default());
         let undone = probation::verdict(data).map(|text| (UPGRADE_UNDONE, text));
         let problems = undone.into_iter().chain(os_update::correct_commands(&mut config)).collect();
+        os_update::use_built_in_commands(&mut config);
         let (findings, found) = watch::channel(OperationOutput {
             program: programs::running(),
             problems,
@@ -218,6 +221,18 @@ impl OperationRunner {
         Ok(())
     }
 
+    /// Waits for a command, which has its own limit. Control fails a run whose report stays the same for too long.
+    async fn reporting<T>(&self, id: u64, step: &str, command: impl Future<Output = T>) -> T {
+        let (mut command, mut minutes) = (Box::pin(command), 0);
+        loop {
+            if let Ok(result) = timeout(Duration::from_mins(REPORT_MINUTES), &mut command).await {
+                return result;
+            }
+            minutes += REPORT_MINUTES;
+            self.report(id, v1::HostRunState::Running, &format!("{step} for {minutes} minutes"));
+        }
+    }
+
     /// Ends a download, which may take days, when its run is no longer ordered.
     async fn while_ordered<T>(&self, id: u64, download: impl Future<Output = T>) -> Step<T> {
         let mut situation = self.situation.clone();
@@ -266,7 +281,7 @@ impl OperationRunner {
 
     async fn reboot(&mut self, journal: &mut OperationJournal) -> Step {
         if journal.boot_id.is_none() {
-            allowed(!self.config.reboot_command.is_empty(), "reboot_command")?;
+            allowed(!self.config.reboot_command.is_empty(), "allow_reboot")?;
             self.await_idle(journal).await?;
             (journal.boot_id, journal.unready) =
                 (Some(self.boot_id()?), self.situation.borrow().unready.clone());
@@ -279,7 +294,8 @@ impl OperationRunner {
             self.begin(journal.id, journal.reboots, "rebooting").await?;
             journal.reboots += 1;
             journal.save(&self.data).map_err(|error| failed(&error))?;
-            match self.command("reboot_command", &self.config.reboot_command, &[]).await? {
+            let command = self.command("reboot_command", &self.config.reboot_command, &[]);
+            match self.reporting(journal.id, "waiting to reboot", command).await? {
                 Some(reason) => problem = reason,
                 None => self.wait_for_shutdown(journal).await?,
             }

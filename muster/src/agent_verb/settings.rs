@@ -24,8 +24,7 @@ pub(crate) struct AgentSettings {
     executables: agent::config::ExecutablesConfig,
     /// Forwarded ports.
     forward: agent::config::ForwardConfig,
-    /// Operations on the machine. Commands are run by `/bin/sh`, and an empty one forbids its operation. The file
-    /// `packaging/agent.toml` has those for apt. See docs/infrastructure.md#operations-on-hosts.
+    /// Operations on the machine. Commands are run by `/bin/sh`. See docs/infrastructure.md#operations-on-hosts.
     host: MachineConfig,
     /// Measurements. Each interval is between 50 ms and one day. See docs/usage.md.
     usage: agent::config::UsageConfig,

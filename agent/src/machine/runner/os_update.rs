@@ -22,6 +22,26 @@ const EARLIER_COMMAND: &str = "apt-get update -qq && ";
 /// Updates that a message names.
 const NAMED_MAX: usize = 3;
 
+/// The value of a command's setting that names the built-in way.
+const APT: &str = "apt";
+const SCRIPT: &str = include_str!("os_update/debian.sh");
+
+/// Fills in the commands of the operations that are allowed without one.
+pub(super) fn use_built_in_commands(config: &mut MachineConfig) {
+    let call = |function: &str| format!("{SCRIPT}{function}");
+    if config.allow_reboot && config.reboot_command.is_empty() {
+        config.reboot_command = call("reboot_machine");
+    }
+    let uses_apt =
+        config.update_command == APT || config.allow_os_update && config.update_command.is_empty();
+    if uses_apt {
+        config.update_command = call("install_updates");
+    }
+    if config.check_command == APT || uses_apt && config.check_command.is_empty() {
+        config.check_command = call("list_updates");
+    }
+}
+
 /// Makes the packaged commands of an earlier release fail without a mirror. Returns the problem of a host that has them.
 pub(super) fn correct_commands(config: &mut MachineConfig) -> Option<(&'static str, String)> {
     let mut is_outdated = false;
@@ -32,8 +52,8 @@ pub(super) fn correct_commands(config: &mut MachineConfig) -> Option<(&'static s
         }
     }
     is_outdated.then(|| {
-        let text = "they cannot repair an interrupted dpkg: copy check_command and update_command \
-            from docs/infrastructure.md into /etc/muster/agent.toml, and restart the agent";
+        let text = "they cannot repair an interrupted dpkg: replace check_command and update_command \
+            in /etc/muster/agent.toml with allow_os_update = true, and restart the agent";
         (OUTDATED, text.to_owned())
     })
 }
@@ -68,7 +88,7 @@ impl OperationRunner {
     }
 
     pub(super) async fn update(&mut self, journal: &mut OperationJournal) -> Step<String> {
-        allowed(!self.config.update_command.is_empty(), "update_command")?;
+        allowed(!self.config.update_command.is_empty(), "allow_os_update")?;
         // An earlier release may have begun without a check, and the machine must not stay half updated.
         let has_begun = journal.is_updated || journal.kernels.is_some();
         if self.config.check_command.is_empty() && !has_begun {
@@ -119,7 +139,8 @@ impl OperationRunner {
             self.begin(journal.id, attempt, "installing updates").await?;
             if journal.kernels.is_none() {
                 // A failure ends nothing yet: the update may repair its cause, such as an interrupted dpkg.
-                journal.listed = self.check().await.ok();
+                journal.listed =
+                    self.reporting(journal.id, "looking for updates", self.check()).await.ok();
                 journal.inherits_trial = super::trial::is_recorded(&self.data);
                 journal.kernels = Some(self.installed_kernels());
                 journal.save(&self.data).map_err(|error| failed(&error))?;
@@ -127,7 +148,8 @@ impl OperationRunner {
             self.await_idle(journal).await?;
             self.begin(journal.id, 0, "installing updates").await?;
             self.prepare_trial(journal.id)?;
-            let failure = self.command("update_command", &self.config.update_command, &[]).await?;
+            let command = self.command("update_command", &self.config.update_command, &[]);
+            let failure = self.reporting(journal.id, "installing updates", command).await?;
             // Debian asks for a reboot after a new kernel only if unattended-upgrades is installed.
             if journal.kernels.as_ref().is_some_and(|old| !self.installed_kernels().is_subset(old))
             {
@@ -165,7 +187,7 @@ impl OperationRunner {
         let after = loop {
             self.begin(journal.id, attempt, "checking the result").await?;
             attempt += 1;
-            match self.check().await {
+            match self.reporting(journal.id, "checking the result", self.check()).await {
                 Ok(updates) => break updates,
                 Err(words) if attempt == ATTEMPTS => {
                     return Err(Failed(format!(

@@ -197,7 +197,7 @@ fn upgrade_keeps_settings(machine: &Machine) {
         "{INSTALL}; systemd-analyze verify --man=no muster-agent.service muster-node.service 2>&1; \
          zcat /usr/share/man/man1/muster-host-add.1.gz | grep -q approval; bash -c '. /usr/share/bash-completion/completions/muster; complete -p muster'; \
          grep -q 12345 /etc/muster/agent.toml; sed 's/^#\\([a-z]\\)/\\1/' /usr/share/muster/agent.toml >/tmp/all.toml; \
-         muster agent run --data . --config /tmp/all.toml --print-config | grep -q apt-get"
+         muster agent run --data . --config /tmp/all.toml --print-config | grep -q 'allow_os_update = true'"
     );
     let installed = machine.sh(&script).ok();
     assert!(!installed.contains(".service:") && !machine.has(LINK), "{installed}");

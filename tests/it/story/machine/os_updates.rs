@@ -36,10 +36,7 @@ impl Site {
         self.guest.sh(&format!(
             "printf 'MUSTER_SERVER={server}\\nMUSTER_TOKEN={token}\\n' >/etc/muster/agent.env"
         ));
-        let packaged = include_str!("../../../../packaging/agent.toml").lines();
-        let enabled = packaged
-            .filter_map(|line| line.strip_prefix('#').filter(|line| line.contains("_command = ")));
-        self.configure(&format!("[host]\n{}", Vec::from_iter(enabled).join("\n")));
+        self.configure("[host]\nallow_reboot = true\nallow_os_update = true");
         until("the agent has joined, and has removed its token", 120, || {
             self.guest.sh("cat /etc/muster/agent.env") == format!("MUSTER_SERVER={server}")
         });
@@ -59,6 +56,8 @@ impl Site {
         );
         let status = run(&self.cluster, &["status"]).stdout;
         assert!(status.contains("host.check_command fails"), "{status}");
+        let events = run(&self.cluster, &["get", "events"]).ok();
+        assert!(events.contains("halts operation blocked"), "{events}");
         run(&self.cluster, &["delete", "operation", "blocked", "--yes"]).ok();
         self.steps.done("an unreachable mirror fails the host");
     }

@@ -129,22 +129,34 @@ async fn update_that_an_earlier_release_began_without_a_check_gets_its_reboot() 
 }
 
 #[tokio::test]
-async fn earlier_packaged_commands_are_a_problem_and_the_present_ones_are_in_the_manual() {
+async fn earlier_packaged_commands_are_a_problem() {
     let mut machine = Machine::with("true");
     assert!(super::correct_commands(&mut machine.config).is_none());
     machine.config.update_command = "apt-get update -qq && apt-get upgrade".to_owned();
     let (_, detail) = super::correct_commands(&mut machine.config).unwrap();
     assert!(machine.config.update_command.contains("Error-Mode=any && apt-get upgrade"));
     assert!(detail.len() <= model::limits::FACT_MAX_BYTES);
-    let packaged = include_str!("../../../../../packaging/agent.toml").lines();
-    let lines = Vec::from_iter(packaged.filter(|line| line.contains("apt-get")));
-    assert_eq!(lines.len(), 2);
-    for line in lines {
-        assert!(!line.contains(super::EARLIER_COMMAND));
-        assert!(
-            include_str!("../../../../../docs/infrastructure.md").contains(&line[1..]),
-            "{line}"
-        );
+}
+
+#[test]
+fn built_in_commands_need_consent_and_yield_to_typed_ones() {
+    for (is_allowed, [update, check], expected) in [
+        (false, ["", ""], ["", "", ""]),
+        (true, ["", ""], ["reboot_machine", "install_updates", "list_updates"]),
+        (false, ["apt", "apt"], ["", "install_updates", "list_updates"]),
+        (true, ["", "mine"], ["reboot_machine", "install_updates", "mine"]),
+        (true, ["dnf upgrade", ""], ["reboot_machine", "dnf upgrade", ""]),
+    ] {
+        let mut config = MachineConfig {
+            allow_reboot: is_allowed,
+            allow_os_update: is_allowed,
+            update_command: update.to_owned(),
+            check_command: check.to_owned(),
+            ..MachineConfig::default()
+        };
+        super::use_built_in_commands(&mut config);
+        let commands = [&config.reboot_command, &config.update_command, &config.check_command];
+        assert_eq!(commands.map(|command| command.lines().next_back().unwrap_or("")), expected);
     }
 }
 
