@@ -14,7 +14,9 @@ mod tcp;
 pub use address::{AddressError, ServerAddress};
 pub use conn::CallerConnection;
 pub use staggered::staggered;
-pub use tcp::{Tcp, TcpConfig, connect_to_any, poll_on_this_runtime, raise_open_files_limit};
+pub use tcp::{
+    Tcp, TcpConfig, connect_to_any, poll_on_this_runtime, raise_open_files_limit, source_of,
+};
 
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use http_body_util::BodyExt as _;

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 pub(crate) const EXEMPT: &[(&str, &str)] = &[
     ("Command::RaiseFeatureLevel", "it reads all tenants, once for each release"),
     ("InfrastructureCommand::SetLease", "it reads no table"),
+    ("InfrastructureCommand::ExpireWaiting", "it removes one host, as `DeleteHost` does"),
     ("InfrastructureCommand::ConfirmRestore", "it reads no table"),
     (
         "InfrastructureCommand::AcceptBackup",
@@ -55,8 +56,8 @@ kinds! {
     CatalogCommand: SetSource Sync ReplaceContent Expire Prune;
     TaskCommand: Cancel Retry DropDatabase Report Repeat;
     InfrastructureCommand: SetCalendar UpdateNow AdvanceOperation RetryOperation Report Restart
-        ConfirmRoutes SetPrograms RestartJob RequestReadmission ApproveReadmission AcceptBackup
-        SetLease AcceptExposure RetireRepository Promote Pin ConfirmRestore;
+        ConfirmRoutes SetPrograms RestartJob RequestReadmission ApproveHost AcceptBackup
+        SetLease AcceptExposure RetireRepository Promote Pin ConfirmRestore ExpireWaiting;
     AlertCommand: Step RemoveSilences;
     SourceStep: Apply Reject Wait Poll Approve Request;
 }

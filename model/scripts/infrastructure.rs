@@ -116,7 +116,7 @@ pub(crate) fn command(
             let agent_key = crate::verbs::key(words);
             (control(), InfrastructureCommand::RequestReadmission { tenant, host: name, agent_key })
         }
-        "approve" => (operator(), InfrastructureCommand::ApproveReadmission { tenant, host: name }),
+        "approve" => (operator(), approval(tenant, name)),
         "accept-exposure" => {
             (operator(), InfrastructureCommand::AcceptExposure { tenant, host: name })
         }
@@ -217,6 +217,11 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseR
             )
         }
     })
+}
+
+fn approval(tenant: model::Name, host: model::Name) -> InfrastructureCommand {
+    let (as_host, site) = Default::default();
+    InfrastructureCommand::ApproveHost { tenant, host, as_host, site }
 }
 
 fn progress(

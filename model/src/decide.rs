@@ -338,6 +338,7 @@ impl Command {
             }
             Self::Infrastructure(command) => match **command {
                 crate::InfrastructureCommand::Pin(_)
+                | crate::InfrastructureCommand::ExpireWaiting { .. }
                 | crate::InfrastructureCommand::ConfirmRestore => 18,
                 _ => FIRST_LEVEL,
             },

@@ -13,6 +13,7 @@ mod programs;
 mod restored;
 pub(crate) mod serial;
 mod steps;
+pub(crate) mod waiting;
 mod watch;
 mod window;
 
@@ -26,6 +27,7 @@ pub use programs::{HostPrograms, PROGRAMS_APPLICATION};
 pub use restored::CertifiedMachine;
 pub use serial::is_blank_mark;
 pub use steps::OperationCounts;
+pub use waiting::JoinRequest;
 pub use watch::{RunCheck, USUAL_SOAK_MS};
 pub use window::{Calendar, Calendars, Interval, Window, WindowScope, WindowTimes};
 
@@ -63,8 +65,15 @@ pub enum InfrastructureCommand {
     RestartJob(crate::JobKey),
     /// A machine with an expired certificate has proved this key. It waits for approval, unless it has one.
     RequestReadmission { tenant: Name, host: Name, agent_key: crate::Digest },
-    /// Let a host that waits with an expired certificate get a new one.
-    ApproveReadmission { tenant: Name, host: Name },
+    /// Let a waiting machine join, or a host that waits with an expired certificate get a new one.
+    ApproveHost {
+        tenant: Name,
+        host: Name,
+        #[serde(default)]
+        as_host: crate::Added<1896, Option<Name>>,
+        #[serde(default)]
+        site: crate::Added<1897, Option<Name>>,
+    },
     /// Replace the jobs of a deployment that are newer than a restored backup by its spec, or stop them if it has none.
     AcceptBackup { tenant: Name, deployment: Name },
     /// Set the [lease of the fleet](crate::FleetLease). All leases from before the revision `ended` are over.
@@ -79,6 +88,8 @@ pub enum InfrastructureCommand {
     Pin(crate::PinRequest),
     /// Turn on the tokens of a restored backup.
     ConfirmRestore,
+    /// Remove the row of a waiting machine, if it has been silent for a day.
+    ExpireWaiting { tenant: Name, host: Name },
 }
 
 /// Indexes of the hosts.
@@ -86,7 +97,7 @@ pub enum InfrastructureCommand {
 pub(crate) struct HostIndex {
     /// (tenant, site, host).
     by_site: OrdSet<(Name, Name, Name)>,
-    /// (tenant, key of a serial number or UUID, host). Below level 13 two hosts may get the same key.
+    /// (tenant, key of a serial number, UUID or request to join, host). Below level 13 two hosts may get the same key.
     by_machine: OrdSet<(Name, String, Name)>,
     /// The newest run of each operation on each host: (tenant, operation, state, host).
     runs: OrdSet<(Name, Uid, HostRunState, Name)>,
@@ -108,8 +119,10 @@ impl State {
                 freed.map(|port| (tenant.clone(), port.job.cluster.clone(), port.at, name.clone()));
             (
                 row.and_then(|row| row.site.clone()),
-                row.map(|row| MachineId::of(&row.meta.annotations).index_keys())
-                    .unwrap_or_default(),
+                row.map(|row| {
+                    [MachineId::of(&row.meta.annotations).index_keys(), row.request_keys()].concat()
+                })
+                .unwrap_or_default(),
                 runs.collect::<Vec<_>>(),
                 freed.collect::<Vec<_>>(),
             )

@@ -194,6 +194,8 @@ pub const TEXT_MAX_BYTES: usize = 1_024;
 pub const TOKEN_USES_MAX: u32 = 10_000;
 /// Longest life of a token, in ms: a year.
 pub const TOKEN_LIFE_MAX_MS: u64 = 366 * 24 * 3_600_000;
+/// The usual and longest life of a token for images, in ms.
+pub const IMAGE_TOKEN_LIFE_MS: u64 = 1_096 * 24 * 3_600_000;
 /// Most tokens at a time.
 pub const TOKENS_MAX: usize = 10_000;
 /// Longest address of a control node, in bytes.

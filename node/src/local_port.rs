@@ -56,7 +56,8 @@ impl LocalPort {
         let slot = self.slots.clone().try_acquire_owned();
         let slot =
             slot.map_err(|_full| node_core::grpc_status::of_ledger(&consensus::Error::Overloaded))?;
-        let connection = ConnectionInfo { peer: peer.map(Arc::new), slot: Some(Arc::new(slot)) };
+        let connection =
+            ConnectionInfo { peer: peer.map(Arc::new), slot: Some(Arc::new(slot)), source: None };
         let named = move |mut request: Request<Body>| {
             request.extensions_mut().insert(connection.clone());
             request
@@ -82,7 +83,10 @@ impl LocalPort {
             let slot = slots.clone().try_acquire_owned().ok();
             let connection = arrived.ok().zip(slot).map(|((io, peer), slot)| {
                 let (peer, slot) = (peer.map(Arc::new), Some(Arc::new(slot)));
-                Ok::<_, std::io::Error>(CallerConnection::new(io, ConnectionInfo { peer, slot }))
+                Ok::<_, std::io::Error>(CallerConnection::new(
+                    io,
+                    ConnectionInfo { peer, slot, source: None },
+                ))
             });
             std::future::ready(connection)
         });

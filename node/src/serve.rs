@@ -299,6 +299,7 @@ impl Node {
         crate::recovery::repository::schedule::start(&self.artifacts);
         crate::vitals::start(context, self.web.1.clone());
         crate::changes::offered_passwords::start(context);
+        crate::service::enrol::expiry::start(context);
         crate::alerts::start(context, crate::alerts::send::network_sender(context));
         context.background("git").start(&self.follower, crate::git::Follower::run);
         context

@@ -34,16 +34,31 @@ const allowed = ({ paths, privileges: own, facts }) => [
     : []),
 ];
 
-/** @param {string} name */
-function approve(name) {
+/** @param {v1.Host} found */
+function approve({ meta: { name, annotations }, status }) {
+  const values = { as_host: "", site: "" };
   const text = JSON.stringify({ apiVersion: "muster/v1", kind: "Host", metadata: { name, annotations: { [APPROVAL]: null } } });
-  const approval = step("Apply/ApplyManifests", { tenant: app.tenant, mode: "patch", files: [{ name: "form", text }] });
+  // Control nodes of the last release approve a new machine only in this way.
+  const removal = step("Apply/ApplyManifests", { tenant: app.tenant, mode: "patch", files: [{ name: "form", text }] });
+  const isNoted = "muster/asked-at" in annotations;
   propose({
     title: `Approve ${name}`,
     label: "Approve",
-    method: "Hosts/Apply",
-    text: "The machine joins on its next attempt.",
-    change: () => ({ calls: [approval], command: muster("host", "approve", name) }),
+    method: "Hosts/Approve",
+    next: isNoted ? link("hosts") : undefined,
+    text: `${isNoted ? `It ${status.text}. Compare the code with the one that the machine shows. ` : ""}The machine joins on its next attempt.`,
+    fields: () =>
+      isNoted && [
+        field("Host name", values, "as_host", { note: "A new name, or a registered host. If empty, the machine becomes the host with its serial number, or keeps its name." }),
+        field("Site", values, "site"),
+      ],
+    change() {
+      const request = { resource: resource(`hosts/${name}`), as_host: values.as_host || undefined, site: values.site || undefined };
+      return {
+        calls: [isNoted ? step("Hosts/Approve", request) : removal],
+        command: muster("host", "approve", name, values.as_host && `--as=${values.as_host}`, values.site && `--site=${values.site}`),
+      };
+    },
   });
 }
 
@@ -260,7 +275,7 @@ export function host(name) {
       const { facts: known, used, capacity, moves = [] } = found;
       const claims = partsOf(known, "volume-claim").map((claim) => claim.name);
       const actions = [
-        APPROVAL in found.meta.annotations && action("Approve…", "Hosts/Apply", () => approve(name), { class: "primary" }),
+        APPROVAL in found.meta.annotations && action("Approve…", "Hosts/Approve", () => approve(found), { class: "primary" }),
         found.readmission && !found.readmission.approved_until && action("Approve…", "Hosts/Approve", () => readmit(name), { class: "primary" }),
         found.contact.state !== "CONNECTED" &&
           Boolean(known.agent_version) &&
@@ -284,7 +299,7 @@ export function host(name) {
             ["Cluster", row?.cluster ? h("a", { href: link(`clusters/${row.cluster}`) }, row.cluster) : "none"],
             ["Labels", Object.keys(found.meta.labels).length > 0 && labels(found.meta.labels)],
             ["Inherited", inherited(found)],
-            ["Serial number", found.meta.annotations["muster/serial"]],
+            ["Serial number", found.meta.annotations["muster/serial"] ?? found.meta.annotations["muster/reported-serial"]],
             ["Updates", known.components.find((part) => part.kind === "updates")?.name],
             ["Way to control", partsOf(known, "way")[0]?.name],
             ["Kubernetes", partsOf(known, "kubernetes")[0]?.name],

@@ -63,7 +63,7 @@ export async function replaceHost(name) {
     done: "The old machine is barred. The page Volumes shows the restores.",
     applied: () => values.spare || offerLine(name, allow),
     fields: () => [
-      field("Spare host", values, "spare", { note: "Leave it empty if a new machine joins under the same name." }),
+      field("Spare host", values, "spare", { note: "A machine that waits for approval gets this host's name. Leave it empty to get an install line." }),
       rows.map((row) => tick(`Do not restore ${row.name}`, skipped, row.name)),
       tick("Return to the backup although a job has written to another copy", values, "overwrite"),
       tick("Even if a newer version wrote the backup", values, "allow_newer"),

@@ -78,6 +78,7 @@ pub fn token_kind_to_proto(kind: &TokenKind) -> v1::TokenKind {
             approval: rules.approval,
             cluster_per_host: rules.cluster_per_host,
             host: rules.host.as_ref().map(ToString::to_string),
+            for_image: rules.for_image.0.then_some(true),
         }),
         TokenKind::Operator { name } => {
             v1::token_kind::Kind::Operator(v1::OperatorToken { name: name.to_string() })
@@ -106,10 +107,15 @@ pub fn token_kind_to_proto(kind: &TokenKind) -> v1::TokenKind {
 pub fn token_kind_from_proto(kind: Option<v1::TokenKind>) -> FieldResult<TokenKind> {
     Ok(match field::required("kind", kind.and_then(|kind| kind.kind))? {
         v1::token_kind::Kind::Node(v1::NodeToken {}) => TokenKind::Node,
+        v1::token_kind::Kind::Agent(agent) if agent.for_image() && agent.host.is_some() => {
+            let message = "a token for images cannot name a host";
+            return Err(crate::reason::bad_field("kind.agent.host", message, "leave out host"));
+        }
         v1::token_kind::Kind::Agent(agent) => TokenKind::Agent {
             tenant: field::name("tenant", &agent.tenant).within("kind.agent")?,
             rules: model::JoinRules {
-                approval: agent.approval,
+                approval: agent.approval || agent.for_image(),
+                for_image: agent.for_image().into(),
                 cluster_per_host: agent.cluster_per_host,
                 host: field::optional_name("kind.agent.host", agent.host.as_deref())?.into(),
             }

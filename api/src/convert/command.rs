@@ -168,7 +168,9 @@ pub fn declare_lost(request: &v1::DeclareHostLostRequest) -> FieldResult<Command
 /// `FIELD` when the name is not a host's.
 pub fn approve_host(request: &v1::ApproveHostRequest) -> FieldResult<Command> {
     let (tenant, host) = host(&request.resource)?;
-    let approve = model::InfrastructureCommand::ApproveReadmission { tenant, host };
+    let as_host = field::optional_name("as_host", request.as_host.as_deref())?.into();
+    let site = field::optional_name("site", request.site.as_deref())?.into();
+    let approve = model::InfrastructureCommand::ApproveHost { tenant, host, as_host, site };
     Ok(Command::Infrastructure(Box::new(approve)))
 }
 

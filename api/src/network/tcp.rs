@@ -143,6 +143,15 @@ pub fn poll_on_this_runtime(connection: &mut dyn ByteStream) {
     }
 }
 
+/// The address of the other end, if the connection is TCP. A tunnel has none.
+pub fn source_of(connection: &dyn ByteStream) -> Option<std::net::IpAddr> {
+    let connection = connection as &dyn Any;
+    if let Some(boxed) = connection.downcast_ref::<Box<dyn ByteStream>>() {
+        return source_of(&**boxed);
+    }
+    Some(connection.downcast_ref::<TcpStream>()?.peer_addr().ok()?.ip().to_canonical())
+}
+
 /// Lets this process open as many files as the system allows it: a shell starts programs with 1,024, and each
 /// connection is one. Returns the number.
 pub fn raise_open_files_limit() -> u64 {

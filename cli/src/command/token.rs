@@ -94,6 +94,7 @@ impl JoinRuleFlags {
             approval: self.approval,
             cluster_per_host: self.cluster_per_host,
             host: None,
+            for_image: None,
         })
     }
 }

@@ -17,6 +17,11 @@ impl Digest {
     pub(crate) fn short(&self) -> String {
         hex::encode(self.0.iter().take(4).copied().collect::<Vec<u8>>())
     }
+
+    /// The first 12 hex digits in groups, by which people compare the key of a machine.
+    pub fn short_code(self) -> String {
+        Vec::from_iter(self.0.chunks(2).take(3).map(hex::encode)).join("-")
+    }
 }
 
 impl fmt::Display for Digest {

@@ -4,7 +4,7 @@ use super::{Decided, Decision, check, done};
 use crate::{
     Caller, Digest, Event, Name, Rejection, Role, RoleBinding, Scope, Timestamp, TokenKind,
     event::WrittenMeta,
-    limits::{SIGN_INS_MAX, TOKEN_LIFE_MAX_MS, TOKEN_USES_MAX, TOKENS_MAX},
+    limits::{IMAGE_TOKEN_LIFE_MS, SIGN_INS_MAX, TOKEN_LIFE_MAX_MS, TOKEN_USES_MAX, TOKENS_MAX},
     rejection::Code,
 };
 
@@ -93,7 +93,8 @@ impl Decision<'_> {
         check::hash(secret_hash, "secret_hash")?;
         check::range(u64::from(uses), 1, u64::from(TOKEN_USES_MAX), "uses")?;
         let now = self.context.time;
-        let latest = now.plus_ms(TOKEN_LIFE_MAX_MS);
+        let latest =
+            now.plus_ms(if kind.is_for_image() { IMAGE_TOKEN_LIFE_MS } else { TOKEN_LIFE_MAX_MS });
         check::range(expires_at.0, now.plus_ms(1).0, latest.0, "expires_at")?;
         if self.state.tokens.contains(id) {
             return Err(Code::Exists.reject(format!("token {id} exists already")).at("id"));
@@ -176,7 +177,7 @@ impl Decision<'_> {
                         "the token is for hosts that are registered and approved",
                     );
                 }
-                self.check_successor_token((tenant, host), rules.host.as_ref())?;
+                self.check_successor_token((tenant, host), rules.host.as_ref(), key)?;
                 self.state.check_claim((tenant, host), rules, key)?;
                 self.register_host(tenant, host)?;
                 self.enrol_host(tenant, host, (key, id), machine)?;
@@ -200,20 +201,23 @@ impl Decision<'_> {
         done(resource, true)
     }
 
-    /// A host that waits for a new machine takes only a token that names it: the barred machine may have any other.
+    /// A host that waits for a new machine takes only an approved key, or a token that names it: the barred machine may
+    /// have any other.
     fn check_successor_token(
         &self,
         (tenant, host): (&Name, &Name),
         named: Option<&Name>,
+        key: Digest,
     ) -> Result<(), Rejection> {
-        let is_waiting =
-            self.state.host(tenant, host).is_some_and(crate::Host::is_waiting_for_machine);
+        let row = self.state.host(tenant, host);
+        let is_waiting = row.is_some_and(crate::Host::is_waiting_for_machine);
+        let is_approved = !self.is_before(18) && row.is_some_and(|row| row.is_succeeded_by(key));
         let refused = |message: &str| Code::TokenKind.reject(message).at("token");
         match named {
             Some(named) if named != host || !is_waiting => {
                 Err(refused("the token is for a host that no longer waits for a new machine"))
             }
-            None if is_waiting && !self.is_before(17) => {
+            None if is_waiting && !is_approved && !self.is_before(17) => {
                 let remedy = format!("use the line that `muster host replace {host}` prints");
                 let message = format!("host {host} was replaced, and does not accept this token");
                 Err(Rejection { remedy, ..refused(&message) })
@@ -264,8 +268,15 @@ impl Decision<'_> {
     }
 
     pub(super) fn revoke_token(&mut self, id: &Name) -> Decided {
-        if !self.state.tokens.contains(id) {
+        let Some(kind) = self.state.tokens.get(id).map(|token| token.kind.clone()) else {
             return Err(check::unknown(Code::UnknownToken, "token", id, "id"));
+        };
+        if let TokenKind::Agent { tenant, rules } = &kind
+            && *rules.for_image
+        {
+            for host in self.state.waiting_with(tenant, id) {
+                self.remove_waiting(tenant, &host);
+            }
         }
         self.end_token(id);
         done(format!("tokens/{id}"), true)

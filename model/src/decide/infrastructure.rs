@@ -6,6 +6,7 @@ mod operation;
 mod pass;
 mod programs;
 mod readmission;
+mod waiting;
 
 use super::{Decided, Decision, check, check::CheckResult, done, package::in_use};
 use crate::{
@@ -55,8 +56,11 @@ impl Decision<'_> {
             InfrastructureCommand::RequestReadmission { tenant, host, agent_key } => {
                 self.request_readmission((tenant, host), *agent_key)
             }
-            InfrastructureCommand::ApproveReadmission { tenant, host } => {
-                self.approve_readmission((tenant, host))
+            InfrastructureCommand::ApproveHost { tenant, host, as_host, site } => {
+                self.approve_host((tenant, host), as_host.0.as_ref(), site.0.as_ref())
+            }
+            InfrastructureCommand::ExpireWaiting { tenant, host } => {
+                self.expire_waiting(tenant, host)
             }
             InfrastructureCommand::AcceptExposure { tenant, host } => {
                 self.accept_exposure(tenant, host)

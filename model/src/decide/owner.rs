@@ -154,6 +154,7 @@ fn infrastructure_owner(command: &InfrastructureCommand) -> (Owner<'_>, &'static
         }
         InfrastructureCommand::SetCalendar { .. }
         | InfrastructureCommand::RequestReadmission { .. }
+        | InfrastructureCommand::ExpireWaiting { .. }
         | InfrastructureCommand::SetLease { .. }
         | InfrastructureCommand::AdvanceOperation { .. } => (Owner::Control, "status"),
         InfrastructureCommand::UpdateNow { .. }
@@ -166,7 +167,7 @@ fn infrastructure_owner(command: &InfrastructureCommand) -> (Owner<'_>, &'static
         | InfrastructureCommand::Pin(_)
         | InfrastructureCommand::RestartJob(_)
         | InfrastructureCommand::SetPrograms(_)
-        | InfrastructureCommand::ApproveReadmission { .. }
+        | InfrastructureCommand::ApproveHost { .. }
         | InfrastructureCommand::RetryOperation { .. } => (Owner::Operators, "spec"),
     }
 }

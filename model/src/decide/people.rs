@@ -249,6 +249,7 @@ impl Decision<'_> {
         let is_open = |token: &&Token| {
             (token.kind.is_sign_in() || token.created_by.is_some() && !self.is_before(18))
                 && token.expires_at > self.context.time
+                && !token.kind.is_for_image()
         };
         let tokens = self.state.tokens_of_person(person, provider).into_iter().filter(is_open);
         let ids: Vec<Name> = tokens.map(|token| token.meta.name.clone()).collect();

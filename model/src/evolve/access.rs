@@ -10,7 +10,7 @@ use std::sync::Arc;
 impl StateWriter<'_> {
     pub(super) fn token_used(&mut self, id: &Name) {
         let Some(mut token) = self.state.tokens.get(id).cloned() else { return };
-        token.uses_left = token.uses_left.saturating_sub(1);
+        token.uses_left = token.uses_left.saturating_sub(u32::from(!token.kind.is_for_image()));
         token.meta.touch(self.context);
         self.state.tokens.put(id.clone(), token);
     }

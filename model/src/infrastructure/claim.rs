@@ -73,7 +73,8 @@ impl State {
             return Err(kept_for_another(host));
         }
         let is_registered = !MachineId::of(&row.meta.annotations).index_keys().is_empty();
-        if rules.approval && row.is_unclaimed() && !is_registered {
+        let is_own = row.agent_key.map_or_else(|| row.is_claimed_by(key), |known| known == key);
+        if rules.approval && row.is_unclaimed() && !is_registered || *rules.for_image && !is_own {
             let message = format!("no machine is registered or approved as host {host}");
             return Err(Code::TokenKind.reject(message).at("token"));
         }

@@ -27,6 +27,16 @@ pub struct JoinRules {
     /// The host whose dead machine it replaces. The new one gets that name, whatever it calls itself.
     #[serde(default)]
     pub host: crate::Added<1682, Option<Name>>,
+    /// Whether it is for a disk image: it is never used up, and every machine waits for approval.
+    #[serde(default)]
+    pub for_image: crate::Added<1895, bool>,
+}
+
+impl crate::TokenKind {
+    /// Whether it is a token for images, which admits no machine by itself.
+    pub fn is_for_image(&self) -> bool {
+        matches!(self, Self::Agent { rules, .. } if *rules.for_image)
+    }
 }
 
 /// The identifiers of a machine, as they were written. An empty one is unknown.
@@ -85,14 +95,14 @@ impl MachineId {
         keys
     }
 
-    fn keys(&self, level: u32) -> Vec<String> {
+    pub(super) fn keys(&self, level: u32) -> Vec<String> {
         if self.serial.is_empty() && self.uuid.is_empty() {
             return Vec::new();
         }
         self.uuid_key().into_iter().chain(self.serial_key(level)).collect()
     }
 
-    fn contradicts(&self, other: &Self, level: u32) -> bool {
+    pub(super) fn contradicts(&self, other: &Self, level: u32) -> bool {
         let differ = |one: Option<String>, other: Option<String>| {
             one.zip(other).is_some_and(|(one, other)| one != other)
         };
@@ -146,14 +156,17 @@ impl Host {
 }
 
 impl State {
-    fn host_with(&self, tenant: &Name, key: String) -> Option<&Host> {
-        let first = self
-            .index
-            .hosts
-            .by_machine
-            .range((tenant.clone(), key.clone(), Name::first())..)
-            .next();
-        self.host(tenant, &first.filter(|(of, own, _)| of == tenant && *own == key)?.2)
+    pub(super) fn host_with(&self, tenant: &Name, key: String) -> Option<&Host> {
+        let mut entries =
+            self.index.hosts.by_machine.range((tenant.clone(), key.clone(), Name::first())..);
+        self.host(tenant, &entries.next().filter(|(of, own, _)| of == tenant && *own == key)?.2)
+    }
+
+    pub(super) fn hosts_with(&self, tenant: &Name, key: &str) -> Vec<&Host> {
+        let entries =
+            self.index.hosts.by_machine.range((tenant.clone(), key.to_owned(), Name::first())..);
+        let entries = entries.take_while(|entry| entry.0 == *tenant && entry.1 == key);
+        entries.filter_map(|entry| self.host(tenant, &entry.2)).collect()
     }
 
     /// Rejects identifiers that name no machine, or that another host has.
@@ -209,7 +222,10 @@ impl State {
     ) -> Result<JoinDecision, Rejection> {
         match &*rules.host {
             Some(host) => Ok(JoinDecision::Joins(host.clone())),
-            None => self.find_host_of(tenant, rules, (asked, key), machine),
+            None => match self.admission_by_key(tenant, rules, (asked, key), machine) {
+                Some(decision) => Ok(decision),
+                None => self.find_host_of(tenant, rules, (asked, key), machine),
+            },
         }
     }
 
@@ -293,18 +309,31 @@ impl State {
         machine: &MachineId,
     ) -> BTreeMap<String, String> {
         let level = self.globals.feature_level;
-        let ids = [
-            (SERIAL, &machine.serial, machine.serial_key(level)),
-            (UUID, &machine.uuid, machine.uuid_key()),
-        ];
-        let free = ids.into_iter().filter(|(.., key)| {
-            key.clone().is_some_and(|key| self.host_with(tenant, key).is_none())
-        });
-        free.map(|(name, text, _)| (name.to_owned(), text.trim().to_owned()))
+        self.free_identifiers(tenant, None, machine)
+            .into_iter()
             .chain([(APPROVAL.to_owned(), "pending".to_owned())])
             .filter(|_| rules.approval)
             .chain((level >= 15).then(|| (CLAIM.to_owned(), self.claim_of(key))))
             .collect()
+    }
+
+    /// The annotations for those identifiers of a machine that no host has, apart from `host`.
+    pub(crate) fn free_identifiers(
+        &self,
+        tenant: &Name,
+        host: Option<&Name>,
+        machine: &MachineId,
+    ) -> Vec<(String, String)> {
+        let ids = [
+            (SERIAL, &machine.serial, machine.serial_key(self.globals.feature_level)),
+            (UUID, &machine.uuid, machine.uuid_key()),
+        ];
+        let free = ids.into_iter().filter(|(.., key)| {
+            key.clone().is_some_and(|key| {
+                self.host_with(tenant, key).is_none_or(|row| Some(&row.meta.name) == host)
+            })
+        });
+        free.map(|(name, text, _)| (name.to_owned(), text.trim().to_owned())).collect()
     }
 }
 

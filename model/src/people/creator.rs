@@ -7,6 +7,8 @@ impl State {
     /// Whether the creator of a token lacks the role for it. Tokens without a known creator stay.
     pub(crate) fn exceeds_its_creator(&self, token: &Token) -> bool {
         match (token.created_by.0.as_deref(), &token.created_by_operator.0) {
+            // It admits no machine, and the spares that have it must outlast a change of staff.
+            _ if token.kind.is_for_image() => false,
             (Some(creator), _) => !self.person_may_create(creator, &token.kind),
             (None, Some(operator)) => !self.operator_may_create(operator, &token.kind),
             (None, None) => false,

@@ -49,6 +49,8 @@ pub struct ConnectionInfo {
     pub peer: Option<Arc<identity::Peer>>,
     /// Held for as long as the connection lives.
     pub slot: Option<Arc<OwnedSemaphorePermit>>,
+    /// The caller's address, on a direct connection.
+    pub source: Option<std::net::IpAddr>,
 }
 
 /// The result of [`AccessLayer`] for one call. It travels in the request's extensions.

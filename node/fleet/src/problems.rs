@@ -4,6 +4,7 @@ mod backups;
 mod causes;
 mod control;
 mod hosts;
+mod image_tokens;
 mod jobs;
 mod labels;
 mod last_reports;
@@ -154,6 +155,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_flapping_hosts());
             all.extend(self.of_overcommitted_hosts());
             all.extend(self.of_unapproved_hosts());
+            all.extend(self.of_image_tokens());
             all.extend(self.of_expired_hosts());
             all.extend(self.of_thefts());
             all.extend(self.of_notifiers());

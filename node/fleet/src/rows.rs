@@ -287,7 +287,7 @@ fn host_state(host: &Host) -> &'static str {
     match host.contact {
         _ if host.meta.deletion.is_some() => "deleting",
         _ if host.state == model::HostState::Untrusted => "distrusted",
-        _ if host.awaits_readmission().is_some() => "waits for approval",
+        _ if host.awaits_readmission().is_some() || host.awaits_approval() => "waits for approval",
         _ if host.declared_lost => "declared lost",
         Contact::Lost { .. } => "out of contact",
         Contact::Never => "not joined",

@@ -4,6 +4,7 @@ mod approval;
 mod backups;
 mod fallback;
 mod grants;
+mod image_tokens;
 mod intent;
 mod kept;
 mod lacking;

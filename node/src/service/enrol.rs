@@ -11,6 +11,7 @@
 //! open a session gets no certificate. For a host whose certificate has expired see `readmission`.
 
 mod admission;
+pub(crate) mod expiry;
 mod readmission;
 
 use api::{
@@ -52,6 +53,8 @@ impl Service for Enrol {
         &self,
         request: Request<v1::EnrolRequest>,
     ) -> Result<Response<v1::EnrolResponse>, Status> {
+        let connection = request.extensions().get::<node_core::access::ConnectionInfo>();
+        let source = connection.and_then(|connection| connection.source);
         let call = self.0.granted(request)?;
         let asked = &call.request;
         let mut enrolment = self.enrolment(asked)?;
@@ -69,7 +72,8 @@ impl Service for Enrol {
         let key = identity::key_sha256(&certificate);
         let key = key.map_err(|error| Status::internal(error.to_string()))?;
         if let Some(host) = enrolment.host.take() {
-            enrolment.host = Some(self.admit(&call, &enrolment.id, (host, Digest(key))).await?);
+            enrolment.host =
+                Some(self.admit(&call, &enrolment.id, (host, Digest(key)), source).await?);
         }
         let level = self.0.ledger.read(|state| state.globals.feature_level);
         let command = Command::UseToken {

@@ -10,7 +10,7 @@ use consensus::Ledger;
 use identity::{ApiToken, EntropyError, JoinToken, TokenHash};
 use model::{
     Command, InfrastructureCommand, Key, Name, Reply, State, TokenKind,
-    limits::{PROVIDER_TEXT_MAX_BYTES, TOKEN_LIFE_MAX_MS},
+    limits::{IMAGE_TOKEN_LIFE_MS, PROVIDER_TEXT_MAX_BYTES, TOKEN_LIFE_MAX_MS},
 };
 use node_core::{
     NodeContext, consistency::ReadRequest, grpc_status, grpc_status::rejected, page::Page,
@@ -81,6 +81,7 @@ impl Service for Tokens {
         let limits = &context.config.server;
         let (usual_ms, ttl_max_ms) = match &kind {
             TokenKind::Api { .. } => (limits.api_token_ttl_ms, TOKEN_LIFE_MAX_MS),
+            _ if kind.is_for_image() => (IMAGE_TOKEN_LIFE_MS, IMAGE_TOKEN_LIFE_MS),
             _ => (limits.token_ttl_ms, limits.token_ttl_max_ms),
         };
         let ttl_ms = if ttl_ms == 0 { usual_ms } else { ttl_ms };

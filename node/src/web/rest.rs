@@ -176,7 +176,7 @@ impl RestGateway {
         let _caller = gone.drop_guard();
         let request = Request::post(call.path())
             .header(CONTENT_TYPE, "application/grpc")
-            .extension(ConnectionInfo { peer: Some(Arc::new(peer)), slot: None })
+            .extension(ConnectionInfo { peer: Some(Arc::new(peer)), slot: None, source: None })
             .body(tonic::body::Body::new(body));
         let request = request.map_err(|error| Status::internal(error.to_string()))?;
         let Ok(response) = self.access.layer(self.routes.clone()).oneshot(request).await;

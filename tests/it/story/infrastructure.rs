@@ -149,6 +149,8 @@ fn onboard(cluster: &mut Cluster, steps: &mut Steps) {
 fn approve_stranger(cluster: &Cluster) {
     let status = || run(cluster, &["status"]).ok();
     assert!(status().contains("Host debian waits for approval"));
+    let listed = run(cluster, &["get", "hosts"]).ok();
+    assert!(listed.contains("waits for approval: code ") && listed.contains(", from "), "{listed}");
     let updates = cluster.root().join("machine-stranger/updates");
     fs::remove_file(&updates).unwrap();
     run(cluster, &["host", "approve", "debian"]).ok();

@@ -17,6 +17,7 @@ use std::time::Duration;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster host replace till-17\n  \
+    muster host replace till-17 --with box-77d01e5b\n  \
     muster host replace till-17 --with spare-2 --wait\n  \
     muster host replace till-17 --empty shop/north/cache\n\
     \n\
@@ -26,7 +27,7 @@ use std::time::Duration;
 pub struct Arguments {
     /// Name of the host whose machine is dead
     name: String,
-    /// Host that takes its place, with its cluster, site, zone and labels
+    /// Waiting machine that becomes this host, or host that takes its cluster, site, zone and labels
     #[arg(long = "with", value_name = "SPARE")]
     spare: Option<String>,
     /// Do not restore this volume; needed for each one without a backup. Repeat for more
@@ -90,7 +91,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     }
     print_result(session, arguments, &plan, line)?;
     let Some(span) = arguments.wait.filter(|_| !session.dry_run) else { return Ok(()) };
-    let target = arguments.spare.as_ref().unwrap_or(name);
+    let target = arguments.spare.as_ref().filter(|_| !plan.keeps_name()).unwrap_or(name);
     // The volume of a job that runs on every host has the host's name in its own.
     let (old, new) = (format!("host-{name}"), format!("host-{target}"));
     let moved = |own: &v1::ReplacedVolume| {

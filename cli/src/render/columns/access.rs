@@ -26,6 +26,7 @@ pub(super) const TOKEN: &[Column] = &[
     column("PROVIDER", |token| word(&token["kind"]["person"]["provider"])),
     column("USES LEFT", |token| match token_kind(token).as_str() {
         _ if token["is_off"] == true => "off until `muster token confirm`".to_owned(),
+        _ if token["kind"]["agent"]["for_image"] == true => "no limit, for images".to_owned(),
         "node" | "agent" | "operator" => number(&token["uses_left"]).to_string(),
         "link" | "approval" => "1".to_owned(),
         _ => "no limit".to_owned(),

@@ -6,6 +6,7 @@ use crate::{
     RemovalReason, ReplaceHost, Replaced, ReplacedVolume, Restore, RestoreSource, RestoreStep,
     SERIAL, StoredVolume, TokenKind, UUID, VolumeFate, VolumeKey,
     decide::{Decided, Decision, check, check::CheckResult, done},
+    infrastructure::waiting::SUCCESSOR,
     rejection::Code,
 };
 use std::sync::Arc;
@@ -22,6 +23,11 @@ fn refusal(code: Code, field: &str, message: String, remedy: impl Into<String>) 
 impl Decision<'_> {
     pub(super) fn replace_host(&mut self, request: &ReplaceHost) -> Decided {
         let ReplaceHost { tenant, host, spare, .. } = request;
+        if let Some(waiting) = self.state.waiting_spare(request).cloned() {
+            self.need_trusted_host(tenant, &waiting.meta.name)?;
+            self.replace_host(&ReplaceHost { spare: None, ..request.clone() })?;
+            return self.give_machine((tenant, host), &waiting, None);
+        }
         self.need_live_tenant(tenant)?;
         let old = self.need_host(tenant, host)?.clone();
         let resource = format!("tenants/{tenant}/hosts/{host}");
@@ -150,9 +156,11 @@ impl Decision<'_> {
     fn bar_machine(&mut self, tenant: &Name, old: &Host, spare: Option<&Name>) -> CheckResult {
         let host = &old.meta.name;
         // Without a key, the identifiers were registered for the new machine.
-        if old.agent_key.is_some() {
-            let mut draft = draft_of(&old.meta);
-            draft.annotations.retain(|key, _| ![SERIAL, UUID, CLAIM].contains(&key.as_str()));
+        if old.agent_key.is_some() || old.meta.annotations.contains_key(SUCCESSOR) {
+            let mut draft = old.draft();
+            draft
+                .annotations
+                .retain(|key, _| ![SERIAL, UUID, CLAIM, SUCCESSOR].contains(&key.as_str()));
             self.apply_host(tenant, &draft, old.site.as_ref(), old.zone.as_ref())?;
         }
         self.declare_host_lost(tenant, host, true)?;

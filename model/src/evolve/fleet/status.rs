@@ -45,6 +45,11 @@ pub(super) fn say_host(row: &mut Host, now: Timestamp) {
             Some(by) => (Indicator::Idle, format!("replaced by host {by}")),
             None => (Indicator::InProgress, "waits for a new machine".into()),
         },
+        (None, _)
+            if let Some(marks) = row.marks_of_machine().filter(|_| row.has_noted_request()) =>
+        {
+            (Indicator::InProgress, format!("waits for approval: {marks}"))
+        }
         (None, Contact::Never) if row.awaits_approval() => {
             (Indicator::InProgress, "waits for `muster host approve`".into())
         }

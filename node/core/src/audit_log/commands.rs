@@ -324,8 +324,10 @@ fn infrastructure(command: &InfrastructureCommand) -> Option<Entry> {
         }
         InfrastructureCommand::ConfirmRestore => Entry::new("token.confirm", ""),
         InfrastructureCommand::RestartJob(key) => job("job.restart", key),
-        InfrastructureCommand::ApproveReadmission { tenant, host } => {
+        InfrastructureCommand::ApproveHost { tenant, host, as_host, site } => {
             of("host.approve", (tenant, "hosts"), host)
+                .with_all("as", &as_host.0)
+                .with_all("site", &site.0)
         }
         InfrastructureCommand::AcceptExposure { tenant, host } => {
             of("host.accept-exposure", (tenant, "hosts"), host)
@@ -338,6 +340,7 @@ fn infrastructure(command: &InfrastructureCommand) -> Option<Entry> {
         InfrastructureCommand::SetCalendar { .. }
         | InfrastructureCommand::AdvanceOperation { .. }
         | InfrastructureCommand::RequestReadmission { .. }
+        | InfrastructureCommand::ExpireWaiting { .. }
         | InfrastructureCommand::SetLease { .. }
         | InfrastructureCommand::Report { .. }
         | InfrastructureCommand::ConfirmRoutes { .. } => return None,

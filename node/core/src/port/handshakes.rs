@@ -89,7 +89,7 @@ pub(super) fn accept<Io: ByteStream + 'static>(
 
 impl Handshakes {
     async fn perform<Io: ByteStream>(&self, io: Io) -> Option<(ServerStream<Io>, ConnectionInfo)> {
-        let port = self.port;
+        let (port, source) = (self.port, api::network::source_of(&io));
         let Ok(slot) = self.slots.clone().try_acquire_owned() else {
             if self.full_log.allows() {
                 tracing::warn!(port, "closing connections, the port has reached its limit");
@@ -107,7 +107,8 @@ impl Handshakes {
         let proven =
             proven.inspect_err(|error| tracing::debug!(port, %error, "rejected a connection"));
         let (stream, peer) = proven.ok()?;
-        let caller = ConnectionInfo { peer: peer.map(Arc::new), slot: Some(Arc::new(slot)) };
+        let caller =
+            ConnectionInfo { peer: peer.map(Arc::new), slot: Some(Arc::new(slot)), source };
         Some((stream, caller))
     }
 

@@ -238,13 +238,10 @@ impl<'a> FleetView<'a> {
             )
         } else {
             // Any machine can ask for a name, so the operator needs more to tell which one has.
-            let marks = &row.meta.annotations;
-            let serial = marks.get(model::SERIAL).map(|own| format!(" with serial number {own}"));
-            let key = marks.get(model::CLAIM).filter(|own| own.starts_with("sha256:"));
-            let key = key.map(|own| format!(" whose agent names the key {own:.23}"));
-            let (serial, key) = (serial.unwrap_or_default(), key.unwrap_or_default());
+            let marks =
+                row.marks_of_machine().map(|marks| format!(" ({marks})")).unwrap_or_default();
             format!(
-                "Check the machine{serial}{key}, and run `muster host approve {first}`; or delete the host."
+                "Check the machine{marks}, and run `muster host approve {first}`; or delete the host."
             )
         };
         Some(found)

@@ -2,7 +2,7 @@
 
 use super::Enrol;
 use api::{reason::WAITING_FOR_APPROVAL, v1};
-use model::{Caller, Class, Digest, JoinDecision, MachineId, Name, TokenKind};
+use model::{Caller, Class, Digest, JoinDecision, JoinRequest, MachineId, Name, TokenKind};
 use node_core::{
     access::AuthorizedCall,
     grpc_status::{rejected, rejection},
@@ -20,6 +20,7 @@ impl Enrol {
         call: &AuthorizedCall<v1::EnrolRequest>,
         token: &Name,
         (asked, key): (Name, Digest),
+        source: Option<std::net::IpAddr>,
     ) -> Result<Name, Status> {
         let (state, now) = self.0.fork();
         let Some((token, TokenKind::Agent { tenant, rules })) =
@@ -28,6 +29,8 @@ impl Enrol {
             return Ok(asked);
         };
         let machine = machine_of(&call.request);
+        let request = JoinRequest { token: &token.meta.name, rules, source, time: now };
+        let caller = Caller::Node(self.0.node_id);
         let host = match state
             .admission(tenant, rules, (&asked, key), &machine)
             .map_err(rejected)?
@@ -39,8 +42,14 @@ impl Enrol {
             {
                 return Ok(host);
             }
-            JoinDecision::Waits(host) => host,
-            JoinDecision::Unknown(name, annotations) => {
+            JoinDecision::Waits(host) => {
+                if let Some(command) = request.renewal(&state, tenant, &host) {
+                    // The next request repeats a renewal that has failed.
+                    drop(self.0.propose(caller, None, command, call.deadline).await);
+                }
+                host
+            }
+            JoinDecision::Unknown(name, mut annotations) => {
                 if rules.approval
                     && of_tenant(&state.hosts, tenant, None)
                         .filter(|(_, row)| row.awaits_approval())
@@ -49,11 +58,11 @@ impl Enrol {
                 {
                     return Err(waiting(
                         &format!("{PENDING_MAX} other hosts wait for approval"),
-                        "approve or delete some",
+                        "approve or delete some, or revoke their token",
                     ));
                 }
+                request.note(&state, &mut annotations);
                 let command = state.claim_command((tenant, &name), annotations);
-                let caller = Caller::Node(self.0.node_id);
                 let outcome = self.0.propose(caller, None, command, call.deadline).await?;
                 match outcome.result {
                     // Another machine has taken the name meanwhile. The next request finds a free one.
@@ -67,16 +76,8 @@ impl Enrol {
                 name
             }
         };
-        let mut remedy = format!("run `muster host approve {host}`");
-        if host != asked && state.host(tenant, &asked).is_some_and(|row| row.agent_key.is_none()) {
-            remedy = format!(
-                "{remedy}; to join as host {asked}, register this machine's serial number for it, or use a token without --approval"
-            );
-        }
-        Err(waiting(
-            &format!("host {host} waits for approval, with the key {:.23}", key.to_string()),
-            &remedy,
-        ))
+        let message = format!("host {host} waits for approval, with the code {}", key.short_code());
+        Err(waiting(&message, &format!("run `muster host approve {host}`")))
     }
 }
 

@@ -127,8 +127,11 @@ impl ResourceApi {
         let request = restore::replace_from_proto(asked).map_err(rejected)?;
         self.context.linearize(call.deadline).await?;
         let (before, _) = self.context.fork();
-        check_root(&before, &request).map_err(rejected)?;
         let command = command_of(RestoreCommand::ReplaceHost(request.clone()));
+        let keeps_name = before.waiting_spare(&request).is_some();
+        let request =
+            model::ReplaceHost { spare: request.spare.filter(|_| !keeps_name), ..request };
+        check_root(&before, &request).map_err(rejected)?;
         let command = convert::command::at_revision(command, asked.at_revision);
         let options =
             WriteOptions { validate_only: asked.validate_only, request_id: &asked.request_id };
@@ -140,6 +143,16 @@ impl ResourceApi {
         outcome
             .warnings
             .extend(spare.and_then(|spare| lacks_permissions(&asked.resource, spare, &allow)));
+        if keeps_name && !allow.is_empty() {
+            outcome.warnings.push(v1::Warning {
+                resource: asked.resource.clone(),
+                code: "SPARE_ALLOWS_LESS".to_owned(),
+                message: format!(
+                    "the old machine allowed {}: the new one gets permissions only from its image and its host's configuration",
+                    allow.join(", ")
+                ),
+            });
+        }
         let volumes = before.replacement(&request).unwrap_or_default();
         outcome
             .warnings
@@ -154,6 +167,7 @@ impl ResourceApi {
                 .map(ToString::to_string)
                 .collect(),
             allow,
+            keeps_name: keeps_name.then_some(true),
         })
     }
 }

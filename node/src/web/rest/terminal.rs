@@ -81,7 +81,11 @@ impl RestGateway {
             key_sha256: [0; 32],
         };
         let mut request = tonic::Request::new(ReceiverStream::new(inputs));
-        request.extensions_mut().insert(ConnectionInfo { peer: Some(Arc::new(peer)), slot: None });
+        request.extensions_mut().insert(ConnectionInfo {
+            peer: Some(Arc::new(peer)),
+            slot: None,
+            source: None,
+        });
         let mut client = ExecClient::new(self.access.layer(self.routes.clone()));
         let output = Box::pin(client.run(request)).await?.into_inner();
         tokio::select! {
