@@ -1,7 +1,7 @@
 #!/bin/sh
-# Makes a host of this machine: MUSTER_TOKEN=TOKEN sh install.sh URL SERVERS [--allow PERMISSION...].
-# `muster host add` prints that line.
-# A control node fills in the words between @ signs when it serves this file.
+# Makes a host of this machine: MUSTER_TOKEN=TOKEN sh install.sh URL SERVERS [--for-image] [--allow PERMISSION...].
+# `muster host add` prints that line. Lines are kept for years, so these arguments must keep their meaning.
+# A control node fills in the words between @ signs when it serves this file, and appends its signature.
 set -eu
 
 fail() {
@@ -9,8 +9,8 @@ fail() {
     exit 1
 }
 
-case $#:${MUSTER_TOKEN:+token}:${3-} in
-2:token: | *:token:--allow) ;;
+case $#:${MUSTER_TOKEN:+token}:${3-}:${4-} in
+2:token:: | 3:token:--for-image: | *:token:--for-image:--allow | *:token:--allow:*) ;;
 *) fail 'use the line that "muster host add" prints' ;;
 esac
 
@@ -48,10 +48,20 @@ if [ "$(id -u)" != 0 ]; then
 fi
 umask 022
 url=$1 servers=$2
-# From here on, the arguments are the permissions for containers.
-shift $(($# > 2 ? 3 : 2))
+shift 2
+for_image=
+[ "${1-}" != --for-image ] || { for_image=yes && shift; }
+# From here on, the arguments are the permissions.
+[ $# = 0 ] || shift
 data=/var/lib/muster-agent
 units=/etc/systemd/system
+[ -z "$for_image" ] || [ ! -e $data/identity ] ||
+    fail 'an agent has run on this disk, so an image of it would contain a key: begin with a fresh disk'
+
+# Whether a program takes the first permission. Release 0.17 does not know `managed`.
+takes() {
+    [ "${2-}" != managed ] || ! "$1" version | grep -q '^muster 0\.17\.'
+}
 
 # Finds a damaged token or wrong settings before they replace those of a running agent.
 check() {
@@ -61,6 +71,7 @@ check() {
     case $version in 0.[0-9].* | 0.1[0-6].*)
         fail "muster $version is too old: upgrade the package of this machine, or the programs of the control plane" ;;
     esac
+    takes "$checked" "$@" || shift
     [ $# = 0 ] || "$checked" agent allow --check -- "$@"
     set -- "$checked" agent run --data "$data" --host host --print-config
     [ ! -e /etc/muster/agent.toml ] || set -- "$@" --config /etc/muster/agent.toml
@@ -75,7 +86,7 @@ check_version() {
         [ -O "$present" ] || continue
         version=$("$present" version 2>/dev/null | cut -d ' ' -f 2)
         [ "$(printf '%s\n' "$version" "$offered" | sort -V | tail -n 1)" = "$offered" ] ||
-            fail "this machine has muster $version, and the line has only $offered: an admin sets that version with \"muster control set-programs\", and prints a new line"
+            fail "this machine has muster $version, and the line has only $offered: an admin sets that version with \"muster control set-programs\""
     done
 }
 
@@ -126,7 +137,7 @@ install_program() {
     # One word for each architecture, such as x86_64=SHA256.
     programs='@PROGRAMS@'
     sha256=$(echo "$programs" | tr ' ' '\n' | sed -n "s/^$(uname -m)=//p")
-    [ -n "$sha256" ] || fail "the control plane has no program for $(uname -m): an admin adds it with \"muster control set-programs\", and prints a new line"
+    [ -n "$sha256" ] || fail "the control plane has no program for $(uname -m): an admin adds it with \"muster control set-programs\""
 
     mkdir -p /usr/local/bin
     new=$(mktemp /usr/local/bin/.muster.XXXXXX)
@@ -183,6 +194,10 @@ mkdir -p /etc/muster
 [ -e /etc/muster/agent.toml ] || cat >/etc/muster/agent.toml <<'END'
 @SETTINGS@
 END
+if ! takes "$program" "$@"; then
+    echo 'This agent is too old to be managed. After its upgrade, run "muster agent allow managed".'
+    shift
+fi
 # It only adds, so the permissions of an earlier installation stay.
 [ $# = 0 ] || "$program" agent allow -- "$@"
 # A variable that this shell lacks keeps its value from the last installation.
@@ -202,7 +217,7 @@ mv /etc/muster/agent.env.new /etc/muster/agent.env
 [ -z "$https_proxy" ] || echo "The agent uses the proxy ${https_proxy##*@}."
 ln -sf "$unit" $units/multi-user.target.wants/
 
-if [ ! -d /run/systemd/system ]; then
+if [ -z "$for_image" ] && [ ! -d /run/systemd/system ]; then
     echo 'The agent is installed, but not started: systemd does not run. It starts with the next boot under systemd.'
     exit 0
 fi
@@ -212,6 +227,10 @@ if ! command -v restic >/dev/null && command -v apt-get >/dev/null; then
     install_restic >/dev/null 2>&1 </dev/null || true
 fi
 command -v restic >/dev/null || echo 'restic is not installed. This host needs it to make and restore backups.'
+if [ -n "$for_image" ]; then
+    echo 'The agent is installed, and starts at the next boot.'
+    exit 0
+fi
 systemctl daemon-reload
 systemctl restart muster-agent
 if ! "$program" agent wait --data "$data" --timeout "${MUSTER_WAIT:-90}"; then

@@ -1698,11 +1698,14 @@ export type InspectTree = {
 export type InstallLine = {
   line: string;
   settings: string[];
+  user_data: string;
 };
 
 export type InstallLineRequest = {
   tenant: string;
   allow: string[];
+  locked: boolean;
+  for_image: boolean;
 };
 
 export type Installation = {

@@ -2,6 +2,7 @@
 
 pub mod enrol;
 pub(crate) mod host_secrets;
+mod pending_key;
 mod readmission;
 pub(crate) mod rejoin;
 pub(crate) mod renewal;

@@ -20,6 +20,7 @@ pub(crate) use programs::{AgentUpgrade, note_new_host};
 pub use programs::{is_upgraded, switch_program};
 pub(crate) use runner::OperationRunner;
 pub use units::pause_after_rejection;
+pub(crate) use units::show_on_console;
 
 use api::v1;
 use model::{HostAction, InstalledKubernetes};

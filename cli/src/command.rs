@@ -29,6 +29,7 @@ mod kubernetes;
 mod login;
 mod logs;
 mod members;
+mod output_format;
 mod patch;
 mod place;
 mod pods;
@@ -58,12 +59,7 @@ mod volume_backup;
 mod wait;
 mod watch;
 
-use crate::{
-    client::Client,
-    failure::Failure,
-    global::{GlobalFlags, Output},
-    render::Printer,
-};
+use crate::{client::Client, failure::Failure, global::GlobalFlags, render::Printer};
 use clap::Subcommand;
 use session::print_outcome;
 use std::{path::Path, process::ExitCode};
@@ -237,11 +233,7 @@ pub enum Verb {
 /// Runs a verb.
 pub(crate) async fn run(verb: Verb, global: &GlobalFlags) -> Result<ExitCode, Failure> {
     let printer = Printer::new(global);
-    if global.output == Output::Markdown && !matches!(&verb, Verb::Plan(plan) if plan.has_source())
-    {
-        let message = "only `muster plan --source` prints Markdown".to_owned();
-        return Err(Failure::usage(message, "choose another output format").at("output"));
-    }
+    output_format::check(&verb, global.output)?;
     match verb {
         Verb::Explain(arguments) => {
             return explain::explain(&arguments, printer).map(|()| ExitCode::SUCCESS);

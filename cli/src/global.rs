@@ -121,6 +121,8 @@ pub enum Output {
     Name,
     /// A comment for a pull request; only for `muster plan --source`
     Markdown,
+    /// User data that installs the agent; only for `muster host add`
+    CloudInit,
 }
 
 #[cfg(test)]

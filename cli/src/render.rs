@@ -104,7 +104,7 @@ impl Printer {
                 documents => documents.iter().try_for_each(|document| self.next(document)),
             },
             Output::Name => self.names(kind, rows),
-            Output::Table | Output::Wide | Output::Markdown => {
+            Output::Table | Output::Wide | Output::Markdown | Output::CloudInit => {
                 if rows.is_empty() {
                     say(&format!("no {}", kind.plural()));
                     if kind.word() == "site" {
@@ -152,7 +152,9 @@ impl Printer {
         match self.output {
             Output::Json => self.document(row),
             Output::Yaml => self.document(to_manifests(kind, rows)?.first().unwrap_or(row)),
-            Output::Name | Output::Table | Output::Wide | Output::Markdown => self.list(kind, rows),
+            Output::Name | Output::Table | Output::Wide | Output::Markdown | Output::CloudInit => {
+                self.list(kind, rows)
+            }
         }
     }
 

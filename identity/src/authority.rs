@@ -186,6 +186,11 @@ impl Authority {
             .map_err(|source| Error::X509 { attempt: "sign statement", source })
     }
 
+    /// The key that verifies statements, as a `SubjectPublicKeyInfo` in DER.
+    pub fn public_key(&self) -> Vec<u8> {
+        self.issuer.key().subject_public_key_info()
+    }
+
     /// The cluster's id.
     pub fn cluster(&self) -> &Name {
         &self.cluster

@@ -372,10 +372,10 @@ fn stop_jobs(stop: &StopArguments, global: &cli::GlobalFlags) -> Result<()> {
     match global.output() {
         Output::Json | Output::Yaml => Ok(cli::print(&json!({ "stopped": stopped }), global)?),
         Output::Name => Ok(cli::print_text(&lines(&stopped), global)?),
-        Output::Table | Output::Wide | Output::Markdown if stop.all => {
+        Output::Table | Output::Wide | Output::Markdown | Output::CloudInit if stop.all => {
             print(&format!("{} jobs stopped", stopped.len()))
         }
-        Output::Table | Output::Wide | Output::Markdown => {
+        Output::Table | Output::Wide | Output::Markdown | Output::CloudInit => {
             print(&format!("{} stopped", stopped.concat()))
         }
     }

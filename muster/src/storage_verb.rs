@@ -124,9 +124,11 @@ fn look(data: &Path, deep: bool, global: &cli::GlobalFlags) -> Result<bool> {
     let text = match global.output() {
         cli::Output::Json => serde_json::to_string_pretty(&document)?,
         cli::Output::Yaml => serde_saphyr::to_string(&document)?,
-        cli::Output::Table | cli::Output::Wide | cli::Output::Name | cli::Output::Markdown => {
-            tables(&document, deep)
-        }
+        cli::Output::Table
+        | cli::Output::Wide
+        | cli::Output::Name
+        | cli::Output::Markdown
+        | cli::Output::CloudInit => tables(&document, deep),
     };
     writeln!(std::io::stdout().lock(), "{}", text.trim_end())
         .context("write to standard output")?;

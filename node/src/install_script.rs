@@ -1,9 +1,11 @@
 //! The script that makes a host of a machine, and the line that runs it.
 
-use api::reason::bad_field;
+use api::{reason::bad_field, v1};
+use base64::{Engine, engine::general_purpose::STANDARD};
 use consensus::Ledger;
+use identity::Authority;
 use model::{Grant, limits::HOST_PATHS_MAX};
-use node_core::{blocking::aside, grpc_status::rejected};
+use node_core::{blocking::aside, grpc_status::rejected, rows::name_in};
 use node_registry::{
     Artifacts,
     programs::{Program, Programs},
@@ -17,8 +19,13 @@ pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 
 pub(crate) const CHUNK_BYTES: usize = 1 << 16;
 
-/// The script names the programs by their hashes, so it changes with each of them.
-const CHANGED: &str = "error: the install script has changed, as after an upgrade: print a new line with muster host add";
+/// The payload type of the script's signature. It keeps a line from running any other signed statement.
+const PAYLOAD_TYPE: &str = "muster-install";
+
+const UNVERIFIED: &str = "error: the install script has changed, and openssl is missing or rejects its signature: print a new line with muster host add";
+
+/// The permission with which a machine consents to be configured by the control plane.
+const MANAGED: &str = "managed";
 
 /// Unlike curl, wget reads these variables only in lower case.
 const WGET_PROXY: &str =
@@ -54,7 +61,7 @@ pub(crate) async fn programs(artifacts: &Artifacts) -> Result<Programs, Status> 
     Ok(programs)
 }
 
-pub(crate) async fn script_text(artifacts: &Artifacts) -> Result<String, Status> {
+async fn script_text(artifacts: &Artifacts) -> Result<String, Status> {
     let programs = programs(artifacts).await?.into_iter();
     let words: Vec<_> =
         programs.map(|(name, program)| format!("{name}={}", program.digest.to_hex())).collect();
@@ -65,8 +72,20 @@ pub(crate) async fn script_text(artifacts: &Artifacts) -> Result<String, Status>
     Ok(text)
 }
 
-/// Reads the field `allow` of a request for the line.
-pub(crate) fn grants(texts: &[String]) -> Result<BTreeSet<Grant>, Status> {
+/// The script as the web port serves it.
+pub(crate) async fn signed_script(artifacts: &Artifacts) -> Result<String, Status> {
+    signed(&script_text(artifacts).await?, &artifacts.context().authority)
+}
+
+/// Appends the signature as a comment. A second download could reach another node, with another script.
+fn signed(script: &str, authority: &Authority) -> Result<String, Status> {
+    let signature = authority.sign_statement(PAYLOAD_TYPE, script);
+    let signature = signature.map_err(|error| Status::internal(error.to_string()))?;
+    Ok(format!("{script}# {}\n", STANDARD.encode(signature)))
+}
+
+/// Reads the field `allow` of a request for the line, apart from the consent.
+fn grants(texts: &[String]) -> Result<BTreeSet<Grant>, Status> {
     let wrong = |message: String, remedy| rejected(bad_field("allow", &message, remedy));
     if texts.len() > HOST_PATHS_MAX {
         let message = format!("a line has at most {HOST_PATHS_MAX} permissions");
@@ -78,29 +97,48 @@ pub(crate) fn grants(texts: &[String]) -> Result<BTreeSet<Grant>, Status> {
         let shown: String = text.chars().take(80).collect();
         grant.map_err(|rule| wrong(format!("{shown:?} is not a permission for containers"), rule))
     };
-    texts.iter().map(read).collect()
+    texts.iter().filter(|text| *text != MANAGED).map(read).collect()
 }
 
 /// The end of the line. The script is the same for all lines, so the machine's owner sees here all that it allows.
-fn allow_words(grants: &BTreeSet<Grant>) -> String {
-    let flag = (!grants.is_empty()).then(|| " --allow".to_owned());
-    flag.into_iter().chain(grants.iter().map(Grant::shell_word)).collect::<Vec<_>>().join(" ")
+fn allow_words(grants: &BTreeSet<Grant>, is_locked: bool) -> String {
+    let consent = (!is_locked).then(|| MANAGED.to_owned());
+    let words = Vec::from_iter(consent.into_iter().chain(grants.iter().map(Grant::shell_word)));
+    if words.is_empty() { String::new() } else { format!(" --allow {}", words.join(" ")) }
 }
 
-/// The command that runs the script, with `@TOKEN@` in the place of a join token; empty if the web port is not open. The
-/// caller can verify this node, and the new machine cannot, so the line has the hash of the script. It
-/// therefore works with any certificate: the node's own, a public one, or that of a proxy that inspects TLS.
-pub(crate) async fn install_line(
-    artifacts: &Artifacts,
-    tenant: &model::Name,
-    grants: &BTreeSet<Grant>,
-) -> Result<String, Status> {
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', ""))
+}
+
+/// The start of the line, which leaves the verified script in `$f`.
+///
+/// It checks no certificate, so it works with any proxy and any clock. The hash proves the present script, also on
+/// a minimal system without `openssl`. The authority's key, which never changes, proves every later one.
+fn download_command(url: &str, script: &str, authority: &Authority) -> String {
+    let url = quoted(&format!("{url}/install.sh"));
+    let sha256 = artifact::Digest::of(script.as_bytes()).to_hex();
+    let key = STANDARD.encode(authority.public_key());
+    let type_bytes = PAYLOAD_TYPE.len();
+    format!(
+        "f=$(mktemp) && for try in 1 2 3; do curl -fsSgk --connect-timeout 30 -y 30 -o \"$f\" {url} \
+         || {WGET_PROXY} wget -qO \"$f\" -t 1 -T 30 --no-check-certificate {url} && break; done \
+         && s=$(sed -n '$s/^# //p' \"$f\") && sed -i '$d' \"$f\" \
+         && {{ echo \"{sha256}  $f\" | sha256sum -c --status \
+         || {{ d=$(mktemp -d) && echo {key} | base64 -d >\"$d/key\" && echo \"$s\" | base64 -d >\"$d/sig\" \
+         && printf 'DSSEv1 {type_bytes} {PAYLOAD_TYPE} %s ' \"$(wc -c <\"$f\")\" | cat - \"$f\" \
+         | openssl dgst -sha256 -keyform DER -verify \"$d/key\" -signature \"$d/sig\" >/dev/null; }} \
+         || {{ echo '{UNVERIFIED}' >&2; false; }}; }}"
+    )
+}
+
+fn user_data(image_line: &str) -> String {
+    include_str!("../../packaging/cloud-init.yaml").replace("@LINE@", image_line)
+}
+
+/// The addresses at which an agent looks for the control nodes.
+fn servers(artifacts: &Artifacts) -> String {
     let context = artifacts.context();
-    let Some(url) = context.web_url().filter(|_| !context.web_addr().is_empty()) else {
-        return Ok(String::new());
-    };
-    let text = script_text(artifacts).await?;
-    let sha256 = artifact::Digest::of(text.as_bytes()).to_hex();
     let mut servers: Vec<String> = Vec::new();
     let direct = context.ledger.read(|state| {
         state.nodes.iter().map(|(_, node)| node.client_addr.clone()).collect::<Vec<_>>()
@@ -112,15 +150,41 @@ pub(crate) async fn install_line(
             servers.push(server);
         }
     }
-    let [script, url, servers] = [format!("{url}/install.sh"), url, servers.join(",")]
-        .map(|word| format!("'{}'", word.replace('\'', "")));
-    Ok(format!(
-        "f=$(mktemp) && for try in 1 2 3; do curl -fsSgk --connect-timeout 30 -y 30 -o \"$f\" {script} \
-         || {WGET_PROXY} wget -qO \"$f\" -t 1 -T 30 --no-check-certificate {script} && break; done \
-         && echo \"{sha256}  $f\" | {{ sha256sum -c --status || {{ echo '{CHANGED}' >&2; false; }}; }} \
-         && MUSTER_TENANT={tenant} MUSTER_TOKEN=@TOKEN@ sh \"$f\" {url} {servers}{}",
-        allow_words(grants)
-    ))
+    servers.join(",")
+}
+
+/// The command that runs the script, with `@TOKEN@` in the place of a join token; empty if the web port is not open.
+pub(crate) async fn install_line(
+    artifacts: &Artifacts,
+    request: &v1::InstallLineRequest,
+) -> Result<v1::InstallLine, Status> {
+    let tenant = name_in("tenant", &request.tenant)?;
+    let grants = grants(&request.allow)?;
+    if request.locked && request.allow.iter().any(|text| text == MANAGED) {
+        let message = "a locked host cannot be managed";
+        return Err(rejected(bad_field("allow", message, "remove one of the two")));
+    }
+    let settings = Grant::settings(&grants)
+        .into_iter()
+        .map(|(key, value)| format!("{}.{key}={value}", Grant::section(key)))
+        .chain((!request.locked).then(|| "host.managed=true".to_owned()))
+        .collect();
+    let context = artifacts.context();
+    let Some(url) = context.web_url().filter(|_| !context.web_addr().is_empty()) else {
+        return Ok(v1::InstallLine { settings, ..Default::default() });
+    };
+    let script = script_text(artifacts).await?;
+    let start = format!(
+        "{} && MUSTER_TENANT={tenant} MUSTER_TOKEN=@TOKEN@ sh \"$f\" {} {}",
+        download_command(&url, &script, &context.authority),
+        quoted(&url),
+        quoted(&servers(artifacts))
+    );
+    let allow = allow_words(&grants, request.locked);
+    let image_line = format!("{start} --for-image{allow}");
+    let user_data = user_data(&image_line);
+    let line = if request.for_image { image_line } else { format!("{start}{allow}") };
+    Ok(v1::InstallLine { line, settings, user_data })
 }
 
 #[cfg(test)]

@@ -74,7 +74,7 @@ function readmit(name) {
 }
 
 export function addHosts() {
-  const values = { uses: "1", hours: "24", permissions: "", approval: false, cluster_per_host: false };
+  const values = { uses: "1", hours: "24", permissions: "", approval: false, cluster_per_host: false, locked: false };
   perform({
     title: "Add hosts",
     label: "Create the line",
@@ -90,11 +90,12 @@ export function addHosts() {
       }),
       tick("Create a cluster for each host", values, "cluster_per_host"),
       tick("Unregistered machines wait for approval", values, "approval"),
+      tick("Only root on the machine may change its settings", values, "locked"),
     ],
     async run() {
-      const { uses, hours, permissions, ...rules } = values;
+      const { uses, hours, permissions, locked, ...rules } = values;
       const allow = permissions.split("\n").flatMap((text) => text.trim() || []);
-      const asked = { tenant: app.tenant, ...(allow.length > 0 && { allow }) };
+      const asked = { tenant: app.tenant, ...(allow.length > 0 && { allow }), ...(locked && { locked }) };
       const [{ line, settings = [] }, { nodes }] = await Promise.all([call("Programs/GetInstallLine", asked), call("Nodes/List")]);
       const flags = settings.map((setting) => ` --set ${shell([setting])}`).join("");
       const made = await call("Tokens/Create", {
@@ -107,7 +108,7 @@ export function addHosts() {
       return [
         h("p", null, "Run this as root on each machine. The host is named after the machine."),
         command(line.replace("@TOKEN@", made.token)),
-        settings.length > 0 && h("p", null, `The line allows containers on the machine: ${allow.join(", ")}.`),
+        allow.length > 0 && h("p", null, `The line allows containers on the machine: ${allow.join(", ")}.`),
         h(
           "details",
           null,

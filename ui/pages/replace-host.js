@@ -36,7 +36,7 @@ const offerLine = (host, allow) =>
     label: "Create the line",
     fields: () => h("p.dim", null, `The old machine is barred. One line installs the agent on the new one. For another line, replace ${host} again.`),
     async run() {
-      const { line } = await call("Programs/GetInstallLine", { tenant: app.tenant, allow });
+      const { line } = await call("Programs/GetInstallLine", { tenant: app.tenant, allow, locked: !allow.includes("managed") });
       const made = await call("Tokens/Create", { kind: { agent: { tenant: app.tenant, host } }, uses: 1, ttl_ms: 86_400_000 });
       return [
         h("p", null, "Run this as root on the new machine. It needs restic to restore volumes."),

@@ -17,13 +17,17 @@ use futures::{FutureExt, StreamExt};
 use identity::{CertificateBundle, CertificateRequest, Entropy, JoinToken, Principal};
 use model::{Clock, Name, RequestId, Timestamp, rejection::Code, retry::Backoff};
 use outbound::{DialError, Step};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::{Request, Status};
 
+use super::pending_key::{self, Hardware};
 use crate::config::AgentConfig;
 use crate::contact::Contact;
 use crate::control::nodes::spread;
 use crate::control::{CALL_TIME, RETRY_FIRST_MS, RETRY_MAX_MS};
+
+/// A login prompt clears the console, and a screen may be attached late.
+const SHOW_EVERY: Duration = Duration::from_secs(60);
 
 /// Options for joining a cluster.
 #[derive(Clone, Debug)]
@@ -151,9 +155,8 @@ pub async fn identity<F: Network>(
     let join = join.ok_or_else(|| EnrolError::None { path: config.data.clone() })?;
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
     made.map_err(|source| EnrolError::Folder { path: folder.clone(), source })?;
-    // Control knows a machine that waits for approval by its key, also after a restart.
-    let pending = folder.join("pending.key");
-    let request = CertificateRequest::of_file(&pending, &Principal::Node { id: 0 })?;
+    let hardware = Hardware::read(&config.machine, Path::new("/sys/class/net"));
+    let request = pending_key::request(&folder, &hardware)?;
     let bundle = enrol(network, config, (join, request), (clock, entropy)).await?;
     // With a new key control drops this host's reports and needs them again.
     let state = config.agent_state_path();
@@ -164,8 +167,7 @@ pub async fn identity<F: Network>(
         Ok(()) | Err(_) => {}
     }
     bundle.save(&folder)?;
-    std::fs::remove_file(&pending)
-        .map_err(|source| EnrolError::Folder { path: pending, source })?;
+    pending_key::discard(&folder)?;
     Ok(bundle)
 }
 
@@ -221,7 +223,7 @@ pub async fn enrol<F: Network>(
     };
     let sha256 = join.token.authority_sha256();
     let backoff = Backoff::from_millis(RETRY_FIRST_MS, RETRY_MAX_MS);
-    let mut rounds = 0;
+    let (mut rounds, mut shown_at) = (0, None::<Instant>);
     loop {
         let mut answers = ask_all(network, config, sha256, (clock, &asked));
         while let Some((addr, answer)) = answers.next().await {
@@ -254,6 +256,10 @@ pub async fn enrol<F: Network>(
                     tracing::info!(addr, %error, remedy, "could not join yet");
                     config.contact.note_at(addr, contact_after(addr, &error));
                     if error.reason == api::reason::WAITING_FOR_APPROVAL {
+                        if shown_at.is_none_or(|at| at.elapsed() >= SHOW_EVERY) {
+                            shown_at = Some(Instant::now());
+                            crate::machine::show_on_console(&error.message);
+                        }
                         break;
                     }
                 }

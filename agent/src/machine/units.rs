@@ -5,10 +5,12 @@
 
 use super::{OperationInput, OperationOutput, journal, probation, programs};
 use crate::credentials::enrol::EnrolError;
+use nix::libc::{O_NOCTTY, O_NONBLOCK};
 use std::{
     collections::BTreeSet,
-    fs, io,
-    os::unix::fs::PermissionsExt,
+    fs,
+    io::{self, Write},
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -55,6 +57,20 @@ pub async fn pause_after_rejection(error: &EnrolError, until: impl Future<Output
     if matches!(error, EnrolError::Rejected { .. }) && own_service().is_some() {
         tracing::error!(%error, pause = ?REJECTION_PAUSE, "the agent tries again after a pause");
         _ = timeout(REJECTION_PAUSE, until).await;
+    }
+}
+
+/// Shows a line to a person at the machine who cannot log in. An agent that was started by hand has its log for that.
+pub(crate) fn show_on_console(text: &str) {
+    if own_service().as_deref() != Some("muster-agent.service") {
+        return;
+    }
+    let line = format!("\r\nmuster: {}\r\n", text.replace(char::is_control, " "));
+    // A stopped terminal must not stop the agent.
+    let console =
+        fs::File::options().write(true).custom_flags(O_NOCTTY | O_NONBLOCK).open("/dev/console");
+    if let Err(error) = console.and_then(|mut console| console.write_all(line.as_bytes())) {
+        tracing::debug!(%error, "could not write to the console");
     }
 }
 

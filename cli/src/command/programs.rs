@@ -60,8 +60,5 @@ pub(super) async fn set(session: &Session, arguments: &Arguments) -> Result<(), 
     }
     request.request_id = request_id()?;
     session.client.change_file(size_bytes, rpc::programs::Set, request).await?;
-    session
-        .printer
-        .say("install lines for other programs no longer work; `muster host add` prints a new one");
     show(session).await
 }

@@ -237,11 +237,13 @@ pub(super) async fn print(
         Output::Name => rows
             .iter()
             .try_for_each(|row| session.printer.text(&format!("{}\n", word(&row["resource"])))),
-        Output::Table | Output::Wide | Output::Markdown if rows.is_empty() => {
+        Output::Table | Output::Wide | Output::Markdown | Output::CloudInit if rows.is_empty() => {
             say("no volumes");
             Ok(())
         }
-        Output::Table | Output::Wide | Output::Markdown => session.printer.table(&COLUMNS, &rows),
+        Output::Table | Output::Wide | Output::Markdown | Output::CloudInit => {
+            session.printer.table(&COLUMNS, &rows)
+        }
     }
 }
 

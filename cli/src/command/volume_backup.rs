@@ -267,10 +267,12 @@ fn show(
         Output::Name => {
             rows.iter().try_for_each(|row| session.printer.text(&format!("{}\n", name(row))))
         }
-        Output::Table | Output::Wide | Output::Markdown if rows.is_empty() => {
+        Output::Table | Output::Wide | Output::Markdown | Output::CloudInit if rows.is_empty() => {
             say("no backups");
             Ok(())
         }
-        Output::Table | Output::Wide | Output::Markdown => session.printer.table(columns, rows),
+        Output::Table | Output::Wide | Output::Markdown | Output::CloudInit => {
+            session.printer.table(columns, rows)
+        }
     }
 }

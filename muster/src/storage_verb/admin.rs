@@ -32,7 +32,7 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
         Output::Json => serde_json::to_string_pretty(&document)?,
         Output::Yaml => serde_saphyr::to_string(&document)?,
         Output::Name => folder,
-        Output::Table | Output::Wide | Output::Markdown => format!(
+        Output::Table | Output::Wide | Output::Markdown | Output::CloudInit => format!(
             "created a new identity of operator {name} in {folder}\n\
              next: `muster --identity {folder} control status`"
         ),

@@ -34,7 +34,9 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
         Output::Json => serde_json::to_string_pretty(&document)?,
         Output::Yaml => serde_saphyr::to_string(&document)?,
         Output::Name => format!("node/{}", node.node_id),
-        Output::Table | Output::Wide | Output::Markdown => summary(&document, &data.to_string()),
+        Output::Table | Output::Wide | Output::Markdown | Output::CloudInit => {
+            summary(&document, &data.to_string())
+        }
     };
     writeln!(std::io::stdout().lock(), "{}", text.trim_end()).context("write to standard output")
 }

@@ -84,15 +84,8 @@ impl Service for Programs {
         request: Request<v1::InstallLineRequest>,
     ) -> Result<Response<v1::InstallLine>, Status> {
         let call = self.0.context.granted_in_tenant(request).await?;
-        let tenant = name_in("tenant", &call.request.tenant)?;
         self.0.context.linearize(call.deadline).await?;
-        let grants = crate::install_script::grants(&call.request.allow)?;
-        let line = crate::install_script::install_line(&self.1, &tenant, &grants).await?;
-        let settings = model::Grant::settings(&grants).into_iter();
-        let settings = settings
-            .map(|(key, value)| format!("{}.{key}={value}", model::Grant::section(key)))
-            .collect();
-        Ok(Response::new(v1::InstallLine { line, settings }))
+        Ok(Response::new(crate::install_script::install_line(&self.1, &call.request).await?))
     }
 
     async fn set(

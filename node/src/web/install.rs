@@ -1,14 +1,14 @@
 //! Serves the script that makes a host of a machine, and the programs that it installs: those that an admin has set, and
 //! this node's own for an architecture that they lack.
 //!
-//! None is secret. The line of `muster host add` has the hash of the script, and the script those of the programs.
+//! None is secret. The line of `muster host add` verifies the script, which has the hashes of the programs.
 
 mod compressed;
 
 pub(super) use compressed::CompressedPrograms;
 
 use super::{Body, full};
-use crate::install_script::{CHUNK_BYTES, OWN_PROGRAM, programs, script_text, unreadable};
+use crate::install_script::{CHUNK_BYTES, OWN_PROGRAM, programs, signed_script, unreadable};
 use bytes::BytesMut;
 use futures::stream;
 use http_body_util::{BodyExt, StreamBody};
@@ -19,7 +19,7 @@ use tokio::io::AsyncReadExt;
 use tonic::Status;
 
 pub(super) async fn script(artifacts: &Artifacts) -> Result<Response<Body>, Status> {
-    Ok(Response::new(full(script_text(artifacts).await?)))
+    Ok(Response::new(full(signed_script(artifacts).await?)))
 }
 
 /// Answers `SHA256` with a program, and `SHA256/OFFSET.gz` with its bytes from that offset on, compressed.
@@ -38,9 +38,9 @@ pub(super) async fn program(
 
 async fn find(artifacts: &Artifacts, sha256: &str) -> Result<Program, Status> {
     let mut programs = programs(artifacts).await?.into_values();
-    programs.find(|program| program.digest.to_hex() == sha256).ok_or_else(|| {
-        Status::not_found("no program has this hash; print a new line with `muster host add`")
-    })
+    programs
+        .find(|program| program.digest.to_hex() == sha256)
+        .ok_or_else(|| Status::not_found("no program has this hash; run the install line again"))
 }
 
 pub(super) async fn own_program() -> Result<Response<Body>, Status> {

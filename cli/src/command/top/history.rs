@@ -45,7 +45,7 @@ pub(super) async fn run(
     match printer.output {
         Output::Json | Output::Yaml => return printer.document(&client.json(&history)?),
         Output::Name => return printer.text(&format!("{resource}\n")),
-        Output::Table | Output::Wide | Output::Markdown => {}
+        Output::Table | Output::Wide | Output::Markdown | Output::CloudInit => {}
     }
     printer.text(&report(&render::short(&resource), &history, printer.headers))?;
     history.notes.iter().for_each(|note| printer.say(note));

@@ -65,7 +65,7 @@ pub(super) async fn run(
             printer.text(&names.concat())?;
         }
         _ if rows.is_empty() => printer.say(&format!("no {kind} match")),
-        Output::Table | Output::Wide | Output::Markdown => {
+        Output::Table | Output::Wide | Output::Markdown | Output::CloudInit => {
             let (wide, now) = (printer.output == Output::Wide, now_ms());
             let columns = columns(kind, wide);
             let cells = |row: &v1::FleetRow| -> Vec<String> {

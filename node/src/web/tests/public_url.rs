@@ -18,8 +18,10 @@ async fn install_line_downloads_from_the_public_url_and_names_it_as_the_last_ser
         [("https://example.com:8443", true), ("https://example.com/muster", false)]
     {
         let node = start_at(&format!("{root}/ui/")).await;
-        let (client, asked) =
-            (client(&node, "ann", Role::Operator).await, json!({ "tenant": "acme" }));
+        let (client, asked) = (
+            client(&node, "ann", Role::Operator).await,
+            json!({ "tenant": "acme", "locked": true }),
+        );
         let answer =
             client.send(("POST", "/v1/Programs/GetInstallLine"), &[], asked.to_string()).await;
         let line = answer.json()["line"].as_str().unwrap().to_owned();

@@ -117,10 +117,11 @@ fn bare_machine_becomes_a_host() {
 
 fn line_makes_a_host(cluster: &Cluster, machine: &Machine) -> String {
     let line = new_line(cluster, &[]);
-    let changed = line.replace("&& echo \"", "&& echo >>\"$f\" && echo \"");
+    let changed = line.replace("&& s=", "&& sed -i 1d \"$f\" && s=");
     machine.fails(&changed, "print a new line");
     assert!(!machine.has("/etc/muster"));
     machine.says(&line, "systemd does not run");
+    machine.sh("grep -qx 'managed = true' /etc/muster/agent.toml").ok();
     let script = "systemd-analyze verify muster-agent.service 2>&1; stat -c %a /etc/muster/agent.env; \
         echo 'allow_upgrade = true' >>/etc/muster/agent.toml";
     assert_eq!(machine.sh(script).ok(), "600\n");

@@ -319,7 +319,7 @@ pub(super) async fn programs(path: &str, channel: Channel) -> Result<(), Status>
         return ask!(channel, programs_client::ProgramsClient.get(v1::GetProgramsRequest {}));
     }
     if path.ends_with("GetInstallLine") {
-        let asked = v1::InstallLineRequest { tenant: "acme".to_owned(), allow: Vec::new() };
+        let asked = v1::InstallLineRequest { tenant: "acme".to_owned(), ..Default::default() };
         return ask!(channel, programs_client::ProgramsClient.get_install_line(asked));
     }
     ask!(channel, programs_client::ProgramsClient.set(v1::SetProgramsRequest::default()))
