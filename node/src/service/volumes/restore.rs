@@ -143,13 +143,14 @@ impl ResourceApi {
         outcome
             .warnings
             .extend(spare.and_then(|spare| lacks_permissions(&asked.resource, spare, &allow)));
-        if keeps_name && !allow.is_empty() {
+        let grants = Vec::from_iter(allow.iter().filter(|text| *text != "managed").cloned());
+        if keeps_name && !grants.is_empty() {
             outcome.warnings.push(v1::Warning {
                 resource: asked.resource.clone(),
                 code: "SPARE_ALLOWS_LESS".to_owned(),
                 message: format!(
                     "the old machine allowed {}: the new one gets permissions only from its image and its host's configuration",
-                    allow.join(", ")
+                    grants.join(", ")
                 ),
             });
         }
