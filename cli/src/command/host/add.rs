@@ -80,6 +80,12 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         for_image: arguments.for_image,
     };
     let answer = ask(session, request).await?;
+    // A node of the last release ignores these wishes, and its token would admit every copy of the image.
+    let is_new = arguments.for_image || session.printer.output == Output::CloudInit;
+    if is_new && answer.user_data.is_empty() {
+        let message = "the control node is too old for images and cloud-init".to_owned();
+        return Err(Failure::usage(message, "finish the upgrade of the control plane first"));
+    }
     let mut kind = arguments.rules.kind(tenant);
     if let v1::token_kind::Kind::Agent(rules) = &mut kind {
         rules.for_image = arguments.for_image.then_some(true);
