@@ -98,6 +98,7 @@ impl ModelSimulation {
         let machine = &mut edge.machine;
         (machine.records, machine.guards, machine.images, machine.data) = Default::default();
         edge.is_wiped = true;
+        edge.configs = edge.configs.as_ref().map(|_| super::workload::HeldConfigs::of_new_host());
         self.disks.retain(|key, _| (&key.tenant, &key.host) != (&edge.at.0, &edge.at.1));
         self.oracles.forget_host(host);
     }

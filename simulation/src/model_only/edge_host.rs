@@ -8,6 +8,7 @@ use super::{
     lease::LeaseCount,
     settings::EnvironmentBug,
     simulation::ModelSimulation,
+    workload::HeldConfigs,
 };
 use crate::machine::SimulatedMachine;
 use agent::{
@@ -43,15 +44,23 @@ pub(crate) struct EdgeHost {
     pub(crate) is_wiped: bool,
     /// The Kubernetes that an operation has installed. It outlasts a boot.
     pub(crate) kubernetes: Option<model::InstalledKubernetes>,
+    /// Its configurations; `None` on a locked host.
+    pub(crate) configs: Option<HeldConfigs>,
 }
 
 impl EdgeHost {
+    /// The facts about its consent and its configurations.
+    pub(crate) fn config_components(&self) -> Vec<Component> {
+        let has_had_jobs = !self.machine.images.is_empty();
+        self.configs.iter().flat_map(|held| held.components(has_had_jobs)).collect()
+    }
+
     /// The profile that its agent reports.
     pub(crate) fn profile(&self) -> HostProfile {
         let (kind, name) = (Component::BACKUP.to_owned(), Component::RESTIC.to_owned());
         let restic = Component { kind, name, detail: "0.18.0".to_owned() };
         let components = self.kubernetes.iter().flat_map(|own| own.components());
-        let components = components.chain([restic]).collect();
+        let components = components.chain([restic]).chain(self.config_components()).collect();
         let charts = self.kubernetes.as_ref().map(|_| DriverKind::Helm);
         HostProfile {
             facts: Facts { components, ..Facts::default() },

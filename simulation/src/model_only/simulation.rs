@@ -244,5 +244,6 @@ fn host_of(number: usize, settings: &ModelSettings, rng: &mut Rng) -> EdgeHost {
         dead: false,
         is_wiped: false,
         kubernetes: None,
+        configs: None,
     }
 }

@@ -11,6 +11,7 @@ mod databases;
 mod features;
 mod forwards;
 mod git_sources;
+mod host_configs;
 mod kubernetes;
 mod log_sinks;
 mod metered_hosts;
@@ -36,6 +37,7 @@ mod windows;
 pub(crate) use alerts::mail_notifier;
 pub use breaking_change::ChangeKind;
 pub(crate) use catalog::{cluster_of, package_of};
+pub(crate) use host_configs::HeldConfigs;
 
 pub(crate) use restores::accept_backup;
 

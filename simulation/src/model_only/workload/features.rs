@@ -46,6 +46,7 @@ const LATER_FEATURES: &[(Feature, u64)] = &[
     (super::backups::FEATURE, 6),
     (super::pins::FEATURE, 2),
     (super::site_services::FEATURE, 1),
+    (super::host_configs::FEATURE, 3),
 ];
 
 /// The random stream that chooses the seeds.

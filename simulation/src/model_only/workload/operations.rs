@@ -42,7 +42,10 @@ fn plan(state: &State, tenant: &Name, now: Timestamp) -> Vec<Command> {
     let maintenance = Maintenance::new(state, tenant, now);
     state
         .objects_of(tenant, ObjectKind::Operation)
-        .filter(|row| !state.operation_steps(tenant, row, &maintenance, now).is_empty())
+        .filter(|row| {
+            state.is_config_removed(tenant, row, now)
+                || !state.operation_steps(tenant, row, &maintenance, now).is_empty()
+        })
         .map(|row| InfrastructureCommand::AdvanceOperation {
             tenant: tenant.clone(),
             operation: row.meta.name.clone(),
@@ -56,7 +59,7 @@ fn work(world: &mut ModelSimulation, node: usize, host: usize) {
     let (tenant, named) = world.hosts[host].at.clone();
     let row = world.nodes[node].state.host(&tenant, &named);
     let run = row.and_then(|row| row.present_run()).filter(|run| !run.action.is_of_kubernetes());
-    let Some(run) = run.cloned() else { return };
+    let Some(run) = run.filter(|run| run.action != HostAction::Configure).cloned() else { return };
     if world.users.begun_runs.get(&host).is_none_or(|begun| *begun < run.id) {
         world.users.begun_runs.insert(host, run.id);
         // Half of the updates need a reboot.

@@ -109,6 +109,12 @@ const SIGNS: &[Sign] = &[
         has_succeeded(state, HostAction::UpgradeKubernetes)
     }),
     ("Kubernetes", "it is removed", |_, state| has_succeeded(state, HostAction::RemoveKubernetes)),
+    ("host configurations", "a host gets one", |_, state| {
+        has_succeeded(state, HostAction::Configure)
+    }),
+    ("host configurations", "one is deleted", |command, _| {
+        matches!(command, Command::DeleteObject { kind: model::ObjectKind::HostConfig, .. })
+    }),
     ("alerts", "a resolution is delivered", |_, state| {
         state.alerts.iter().any(|(_, row)| !row.is_firing() && row.is_delivered())
     }),
