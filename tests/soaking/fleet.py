@@ -61,7 +61,12 @@ class Fleet:
             self.nodes.append(Machine(name, number, ["serve", *addresses, *flags(NODE_SETTINGS)], program))
         settings = flags({"containers.host_paths": json.dumps([str(self.shared)]), "tuning.settle_ms": 5000, "session.retry_max_ms": 2000})
         names = [name for members in SITES.values() for name in members]
-        self.hosts = [Machine(name, number, ["agent", "run", "--host", name, *settings], program) for number, name in enumerate(names, 11)]
+        self.hosts = []
+        for number, name in enumerate(names, 11):
+            # The last release rejects `host.managed`, so a step adds it to this file later.
+            file = Path(f"{name}.toml").absolute()
+            file.touch()
+            self.hosts.append(Machine(name, number, ["agent", "run", "--host", name, "--config", str(file), *settings], program))
         self.machines = {machine.name: machine for machine in self.nodes + self.hosts}
 
     def start(self) -> None:

@@ -2,13 +2,13 @@
 
 from threading import Thread
 
-from . import faults, holds, moves, pins, recoveries, steps
+from . import configs, faults, holds, moves, pins, recoveries, steps
 from .intent import SITES
 from .plan import action_of
 from .soak import Soak
 from .waiting import eventually, say, until
 
-STEP_MODULES = (steps, recoveries, moves, faults, holds, pins)
+STEP_MODULES = (steps, recoveries, moves, faults, holds, pins, configs)
 """Importing a module adds its steps."""
 
 

@@ -167,3 +167,14 @@ def second_writer(text: str) -> str:
 def missing(wanted: set[int], text: str) -> str:
     lost = sorted(wanted - {number for _, number in records(text)})
     return f"{len(lost)} acknowledged numbers, from {lost[0]} to {lost[-1]}" if lost else ""
+
+
+ORIGINAL = "original\n"
+"""The text of a file before a configuration."""
+
+
+def misconfiguration(state: str, text: str, found: str, wanted: str | None) -> str:
+    """Whether a file contradicts the end of its run. A configuration that cannot work has no `wanted` text."""
+    # A run can also fail in its soak time, after the agent has committed it.
+    is_committed = state == "SUCCEEDED" or text.startswith("configured")
+    return "" if found == (wanted if is_committed else ORIGINAL) else f"the run is {state} ({text}), but the file has {found!r}"

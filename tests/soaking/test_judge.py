@@ -114,9 +114,16 @@ class Rules(unittest.TestCase):
             dice = random.Random(seed)
             plain = [plan.draw_round(dice) for _ in range(20)]
             drawn = list(itertools.islice(run.draw_rounds(seed, []), 20))
-            extras = ("move:", "leave:", "prune", "canary:", "sale:", "late_crash", "pin:")
+            extras = ("move:", "leave:", "prune", "canary:", "sale:", "late_crash", "pin:", "configure:")
             self.assertEqual([[text for text in steps if not text.startswith(extras)] for steps in drawn], plain)
             self.assertEqual(drawn == plain, seed != 2)
+
+    def test_a_file_must_agree_with_the_end_of_its_configuration(self) -> None:
+        for state, text, found in ("SUCCEEDED", "configured", "new"), ("FAILED", "configured, but job", "new"), ("FAILED", "reverted", rules.ORIGINAL):
+            self.assertEqual(rules.misconfiguration(state, text, found, "new"), "")
+            for wrong in {"new", rules.ORIGINAL, ""} - {found}:
+                self.assertIn("but the file has", rules.misconfiguration(state, text, wrong, "new"))
+        self.assertIn("SUCCEEDED", rules.misconfiguration("SUCCEEDED", "configured", "new", None))
 
     def test_a_restart_must_reach_its_sites(self) -> None:
         self.intent.restarted_runs.add("run")
