@@ -18,8 +18,8 @@ nav:
       [containers.md, compose.md, docker.md, charts.md, rollouts.md, git.md, environments.md, secrets.md, volumes.md, routes.md, networks.md, site-services.md, groups.md,
        tasks.md, databases.md]
   - Operate:
-      [cluster.md, onboarding.md, network-access.md, infrastructure.md, peers.md, kubernetes.md, proxies.md, remote-access.md, backups.md, upgrades.md,
-       recovery.md, what-if.md]
+      [cluster.md, onboarding.md, host-configuration.md, network-access.md, infrastructure.md, peers.md, kubernetes.md, proxies.md, remote-access.md,
+       backups.md, upgrades.md, recovery.md, what-if.md]
   - Monitor: [troubleshooting.md, doctor.md, logs.md, log-sinks.md, usage.md, alerting.md, history.md, monitoring.md]
   - Secure: [roles.md, sign-on.md, audit.md, signatures.md, theft.md]
   - Publish: [images.md, building.md, registry.md, npm.md, catalog.md, releases.md]

@@ -24,7 +24,7 @@ const CRATES: [&str; 9] = [
 
 /// A comment, and a paragraph each for control nodes and agents.
 const SHOWN: &str = include_str!("settings_reference.txt");
-const SHOWN_MAX: usize = 150;
+const SHOWN_MAX: usize = 155;
 
 const TIME_UNITS: &[(u64, &str)] = &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "min")];
 const SIZE_UNITS: &[(u64, &str)] = &[(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
