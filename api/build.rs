@@ -11,8 +11,10 @@ use std::{collections::BTreeMap, env, error::Error, fmt::Write as _, fs, path::P
 type Failure = Box<dyn Error>;
 
 /// Messages with secrets: their `Debug` is written by hand and hides them.
-const SECRETIVE: [&str; 14] = [
+const SECRETIVE: [&str; 16] = [
     "muster.v1.MachineOrders",
+    "muster.v1.HostConfigOrder",
+    "muster.v1.HostFileOrder",
     "muster.v1.ComposeFiles",
     "muster.v1.FileDiff",
     "muster.v1.DeployRequest",

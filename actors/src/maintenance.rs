@@ -17,7 +17,10 @@ pub(crate) fn plan(state: &State, tenant: &Name, now: Timestamp) -> Vec<Command>
     });
     let operations = state
         .objects_of(tenant, ObjectKind::Operation)
-        .filter(|row| !state.operation_steps(tenant, row, &maintenance, now).is_empty())
+        .filter(|row| {
+            state.is_config_removed(tenant, row, now)
+                || !state.operation_steps(tenant, row, &maintenance, now).is_empty()
+        })
         .map(|row| InfrastructureCommand::AdvanceOperation {
             tenant: tenant.clone(),
             operation: row.meta.name.clone(),

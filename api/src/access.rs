@@ -151,6 +151,9 @@ pub fn like_object(resource: &str) -> &'static str {
         Ok(model::Key::Object(_, model::ObjectKind::BackupPolicy, _)) => {
             "/muster.v1.Backups/Forget"
         }
+        Ok(model::Key::Object(_, model::ObjectKind::HostConfig, _)) => {
+            "/muster.v1.Infrastructure/Allow"
+        }
         _ => "/muster.v1.Deployments/Delete",
     }
 }

@@ -21,6 +21,7 @@ pub mod draft;
 mod field;
 mod git_source;
 pub mod host;
+mod host_config;
 mod infrastructure;
 pub mod job;
 mod joined;

@@ -98,6 +98,18 @@ impl fmt::Debug for v1::MachineOrders {
     }
 }
 
+impl fmt::Debug for v1::HostConfigOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HostConfigOrder").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for v1::HostFileOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HostFileOrder").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
 impl fmt::Debug for v1::PreviousSecretValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PreviousSecretValue").field("key", &self.key).finish_non_exhaustive()
@@ -122,8 +134,11 @@ mod tests {
         let source = Some(v1::deploy_request::Source::Compose(project.clone()));
         let deploy = v1::DeployRequest { source, data: "hush".into(), ..Default::default() };
         let machine = v1::MachineOrders { network_key: "hush".into(), ..Default::default() };
+        let file = v1::HostFileOrder { content: "hush".into(), ..Default::default() };
+        let settings = [("network.proxy".to_owned(), "hush".to_owned())].into();
+        let config = v1::HostConfigOrder { settings, ..Default::default() };
         let text = format!(
-            "{machine:?} {join:?} {token:?} {enrol:?} {payload:?} {set:?} {told:?} {deploy:?} {project:?}"
+            "{file:?} {config:?} {machine:?} {join:?} {token:?} {enrol:?} {payload:?} {set:?} {told:?} {deploy:?} {project:?}"
         );
         assert!(!text.contains("hush"), "{text}");
         assert!(!text.contains("104, 117"), "{text}");

@@ -49,7 +49,7 @@ kinds! {
         SetProviderSecret DeleteProvider BindPeople RevokePerson Release Volume Catalog Task
         Infrastructure Alert Source;
     ObjectSpec: Registry Secret Product Subscription Validator Policy Task Database Route Region Site
-        Window Operation Notifier Silence LogSink GitSource BackupPolicy;
+        Window Operation Notifier Silence LogSink GitSource BackupPolicy HostConfig;
     ReleaseCommand: Submit Retire Certify Revoke Retry IssueToken Begin Append Report;
     VolumeCommand: Delete DeleteWithDeployment Imported ImportedArchive Exported Choose Backup Report
         ReportData Restore Move ReportMissing Recheck AcceptLoss ReportChangedFiles;

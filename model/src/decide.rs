@@ -336,6 +336,8 @@ impl Command {
             Self::Batch(commands) | Self::BatchSince { commands, .. } => {
                 commands.iter().map(Self::feature_level_min).fold(FIRST_LEVEL, u32::max)
             }
+            Self::DeleteObject { kind: crate::ObjectKind::HostConfig, .. } => 18,
+            Self::ApplyObject { spec, .. } if spec.kind() == crate::ObjectKind::HostConfig => 18,
             Self::Infrastructure(command) => match **command {
                 crate::InfrastructureCommand::Pin(_)
                 | crate::InfrastructureCommand::ExpireWaiting { .. }

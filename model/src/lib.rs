@@ -21,6 +21,7 @@ mod deployment;
 mod event;
 mod evolve;
 mod fleet;
+mod host_config;
 mod infrastructure;
 pub mod invariants;
 mod job;
@@ -149,6 +150,10 @@ pub use fleet::readmission::Readmission;
 pub use fleet::stop_after::StopWait;
 pub use fleet::tenant::Tenant;
 pub use fleet::theft::{Exposure, Theft, Thefts};
+pub use host_config::{
+    ConfigContent, ConfigFile, ConfigOrder, ConfigPart, ConfigRollout, ConfigStanding,
+    ConfigVersion, HostConfig,
+};
 pub use infrastructure::*;
 pub use job::counts::{LOOPBACK, NO_ANSWER};
 pub use job::deferral::{DEFER_EXPIRED, DEFERRED};

@@ -309,6 +309,16 @@ pub const ROUTED_PORTS_MAX: usize = 50_000;
 pub const REGION_DEPTH_MAX: usize = 5;
 /// Most runs of operations that a host keeps. The oldest that has ended goes first.
 pub const HOST_RUNS_MAX: usize = 20;
+/// Most host configurations of a tenant.
+pub const HOST_CONFIGS_MAX: usize = 64;
+/// Longest name of a host configuration, in bytes. That of its operation is longer.
+pub const CONFIG_NAME_MAX_BYTES: usize = 50;
+/// Most permissions of a host configuration, and most settings.
+pub const CONFIG_ENTRIES_MAX: usize = 100;
+/// Most files of a host configuration.
+pub const CONFIG_FILES_MAX: usize = 32;
+/// Most text in the files, settings and command of a host configuration, in bytes.
+pub const CONFIG_MAX_BYTES: usize = 64 << 10;
 /// Most hosts that one step of an operation changes.
 pub const OPERATION_STEPS_MAX: usize = 256;
 /// Most steps that the checks of one command take for the packages and deployments of a tenant. A step is about 1 ns.

@@ -24,8 +24,8 @@ pub use registry::{Registry, RegistryType};
 pub use secret::{PreviousValue, SealedValue, Secret, SecretUsers, named_secrets};
 
 use crate::{
-    Added, BackupPolicy, Calendars, Database, Meta, Operation, Region, Rejection, Route, Silence,
-    Site, Task, TaskControl, Window,
+    Added, BackupPolicy, Calendars, Database, HostConfig, Meta, Operation, Region, Rejection,
+    Route, Silence, Site, Task, TaskControl, Window,
 };
 use serde::{Deserialize, Serialize};
 
@@ -117,6 +117,8 @@ kinds! {
     GitSource: "gitsource", "gitsources", level;
     /// The deployments whose data is backed up, when, and where to.
     BackupPolicy: "backuppolicy", "backuppolicies";
+    /// Permissions, agent settings and files for hosts.
+    HostConfig: "hostconfig", "hostconfigs";
 }
 
 impl ObjectKind {
@@ -126,6 +128,7 @@ impl ObjectKind {
             Self::LogSink => "log_sink",
             Self::GitSource => "git_source",
             Self::BackupPolicy => "backup_policy",
+            Self::HostConfig => "host_config",
             _ => self.word(),
         }
     }

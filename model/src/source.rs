@@ -66,7 +66,8 @@ impl ManagedKey {
     /// Whether it has no jobs, but keeps acting on the fleet for as long as it exists.
     pub fn is_rule(&self) -> bool {
         use ObjectKind::{
-            BackupPolicy, LogSink, Notifier, Operation, Policy, Silence, Validator, Window,
+            BackupPolicy, HostConfig, LogSink, Notifier, Operation, Policy, Silence, Validator,
+            Window,
         };
         matches!(
             self,
@@ -76,6 +77,7 @@ impl ManagedKey {
                     | Notifier
                     | LogSink
                     | BackupPolicy
+                    | HostConfig
                     | Policy
                     | Validator
                     | Operation,

@@ -53,6 +53,7 @@ async fn site_window_and_operation_plan_only_the_clusters_of_their_hosts() {
         soak_ms: Default::default(),
         version: Default::default(),
         delete_data: Default::default(),
+        config: Default::default(),
     };
     let deletion = Command::DeleteObject {
         tenant: name("acme"),

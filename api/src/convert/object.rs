@@ -3,7 +3,7 @@
 use super::{
     draft::DraftMeta,
     field::{self, FieldContext, FieldResult},
-    infrastructure, meta, operation, product,
+    host_config, infrastructure, meta, operation, product,
 };
 use crate::{
     reason::bad_field,
@@ -41,6 +41,7 @@ fn spec_to_proto(spec: &ObjectSpec) -> v1::ObjectSpec {
         ObjectSpec::Site(site) => Spec::Site(infrastructure::site_to_proto(site)),
         ObjectSpec::Window(window) => Spec::Window(infrastructure::window_to_proto(window)),
         ObjectSpec::Operation(operation) => Spec::Operation(operation::to_proto(operation)),
+        ObjectSpec::HostConfig(config) => Spec::HostConfig(host_config::to_proto(config)),
         ObjectSpec::Secret(secret) => Spec::Secret(v1::SecretSpec {
             keys: secret.values.keys().cloned().collect(),
             memory_only: secret.memory_only,
@@ -78,6 +79,7 @@ fn spec_from_proto(spec: Option<v1::ObjectSpec>) -> FieldResult<ObjectSpec> {
         Spec::Site(site) => infrastructure::site_from_proto(site).map(ObjectSpec::Site),
         Spec::Window(window) => infrastructure::window_from_proto(window).map(ObjectSpec::Window),
         Spec::Operation(operation) => operation::from_proto(operation).map(ObjectSpec::Operation),
+        Spec::HostConfig(config) => host_config::from_proto(config).map(ObjectSpec::HostConfig),
         Spec::Secret(v1::SecretSpec { keys, memory_only, .. }) => {
             let values = keys.into_iter().map(|key| (key, SealedValue::default())).collect();
             Ok(ObjectSpec::Secret(Secret { values, memory_only }))
@@ -94,6 +96,7 @@ pub fn with_defaults(spec: Option<v1::ObjectSpec>) -> Option<v1::ObjectSpec> {
             | ObjectSpec::Notifier(_)
             | ObjectSpec::LogSink(_)
             | ObjectSpec::BackupPolicy(_)
+            | ObjectSpec::HostConfig(_)
             | ObjectSpec::Route(_)
             | ObjectSpec::Silence(_)
             | ObjectSpec::Site(_)

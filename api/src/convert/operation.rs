@@ -11,7 +11,7 @@ use model::{
 };
 use std::collections::BTreeMap;
 
-const USUAL_PARALLEL: u32 = 10;
+pub(super) const USUAL_PARALLEL: u32 = 10;
 /// The order in which runs are shown.
 const STATES: [(HostRunState, v1::HostRunState); 5] = [
     (HostRunState::Failed, v1::HostRunState::Failed),
@@ -29,6 +29,7 @@ fn action_to_proto(action: HostAction) -> (i32, String) {
         HostAction::InstallKubernetes => (v1::HostAction::InstallKubernetes.into(), String::new()),
         HostAction::UpgradeKubernetes => (v1::HostAction::UpgradeKubernetes.into(), String::new()),
         HostAction::RemoveKubernetes => (v1::HostAction::RemoveKubernetes.into(), String::new()),
+        HostAction::Configure => (v1::HostAction::Configure.into(), String::new()),
     }
 }
 
@@ -51,6 +52,7 @@ pub fn action_from_proto(action: i32, image: &str) -> FieldResult<HostAction> {
         Ok(v1::HostAction::InstallKubernetes) => Ok(HostAction::InstallKubernetes),
         Ok(v1::HostAction::UpgradeKubernetes) => Ok(HostAction::UpgradeKubernetes),
         Ok(v1::HostAction::RemoveKubernetes) => Ok(HostAction::RemoveKubernetes),
+        Ok(v1::HostAction::Configure) => Ok(HostAction::Configure),
     }
 }
 
@@ -109,6 +111,7 @@ pub(super) fn from_proto(spec: v1::OperationSpec) -> FieldResult<Operation> {
         soak_ms: soak.map(|text| duration_ms("soak", &text, 0)).transpose()?.into(),
         version: version.into(),
         delete_data: delete_data.into(),
+        config: Default::default(),
     })
 }
 
@@ -155,7 +158,11 @@ pub(super) fn status(
 ) -> v1::OperationStatus {
     let (counts, maintenance) =
         (state.operation_counts(tenant, row.meta.uid), Maintenance::new(state, tenant, now));
-    let has = |state| counts.contains_key(&state);
+    // A configuration skips only hosts that it is not meant for, and it waits for those that come later.
+    let configures = operation.action == HostAction::Configure;
+    let has = |state: HostRunState| {
+        counts.contains_key(&state) && !(configures && state == HostRunState::Skipped)
+    };
     let all = STATES.into_iter().flat_map(|(own, _)| state.runs_in(tenant, row.meta.uid, own));
     let mut runs: Vec<_> = all
         .take(most.max(1))
@@ -185,6 +192,7 @@ pub(super) fn status(
         _ if operation.repeat => "ACTIVE",
         _ if state.is_operation_in_steps(tenant, &row.meta.name) => "WAITING",
         Some(HostRunState::Succeeded) => "SUCCEEDED",
+        None if configures => "ACTIVE",
         Some(HostRunState::Skipped) | None => "INCOMPLETE",
     };
     let mut waiting = state.runs_in(tenant, row.meta.uid, HostRunState::Waiting);

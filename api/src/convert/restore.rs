@@ -161,6 +161,7 @@ pub fn permissions(host: &Host) -> Vec<String> {
         .chain(own.groups.iter().cloned().map(Grant::Group))
         .chain(own.cdi_devices.iter().cloned().map(Grant::CdiDevice))
         .chain(own.privileged.then_some(Grant::Privileged))
-        .chain(host.passes_on_root().then_some(Grant::Root));
+        .chain(host.passes_on_root().then_some(Grant::Root))
+        .chain(host.is_managed().then_some(Grant::Managed));
     all.map(|grant| grant.to_string()).filter(|text| text.parse::<Grant>().is_ok()).collect()
 }

@@ -225,6 +225,7 @@ mod tests {
                 soak_ms: Default::default(),
                 version: Default::default(),
                 delete_data: Default::default(),
+                config: Default::default(),
             };
             let draft = Draft {
                 name: Name::new("next").unwrap(),

@@ -62,10 +62,10 @@ impl Host {
 
     /// Whether its settings include a grant.
     pub fn has_grant(&self, grant: &Grant) -> bool {
-        if *grant == Grant::Root {
-            self.stated_root() != Some(false)
-        } else {
-            self.agent.has(grant)
+        match grant {
+            Grant::Root => self.stated_root() != Some(false),
+            Grant::Managed => self.is_managed(),
+            _ => self.agent.has(grant),
         }
     }
 

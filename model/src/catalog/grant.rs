@@ -16,7 +16,7 @@ pub const CDI_ALL: &str = "all";
 /// The highest `nice` limit that allows no priority above the usual one.
 const NICE_USUAL: u64 = 20;
 
-/// One permission. Its text is `SETTING=VALUE`, `privileged` or `root`.
+/// One permission. Its text is `SETTING=VALUE`, `privileged`, `root` or `managed`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Grant {
     /// A path, with everything below it.
@@ -33,6 +33,8 @@ pub enum Grant {
     Privileged,
     /// Root, for executables that ask for it.
     Root,
+    /// The consent to configurations from the control plane, which can give all others.
+    Managed,
 }
 
 /// Splits the name of a CDI device, such as `nvidia.com/gpu=0`, into its kind and its own name.
@@ -58,7 +60,11 @@ fn is_hidden(letter: char) -> bool {
 impl Grant {
     /// The section of the agent's settings that has a key of [`Self::parts`].
     pub fn section(key: &str) -> &'static str {
-        if key == Self::Root.parts().0 { "executables" } else { "containers" }
+        match key {
+            "allow_root" => "executables",
+            "managed" => "host",
+            _ => "containers",
+        }
     }
 
     /// Its key in the agent's settings, and its item if that setting is a list.
@@ -71,6 +77,7 @@ impl Grant {
             Self::DockerPath(path) => ("docker_paths", Some(path)),
             Self::Privileged => ("privileged", None),
             Self::Root => ("allow_root", None),
+            Self::Managed => ("managed", None),
         }
     }
 
@@ -155,8 +162,9 @@ impl FromStr for Grant {
             "cdi_devices" => Err("expected a CDI name, such as nvidia.com/gpu=all"),
             "privileged" if text == key || value == "true" => Ok(Self::Privileged),
             "root" if text == key => Ok(Self::Root),
+            "managed" if text == key => Ok(Self::Managed),
             _ => Err(
-                "expected host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, docker_paths=PATH, privileged or root",
+                "expected host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, docker_paths=PATH, privileged, root or managed",
             ),
         }
     }
@@ -215,7 +223,7 @@ impl AgentCapabilities {
             Grant::Capability(name) => own.privileged || own.capabilities.contains(name),
             Grant::Group(name) => own.privileged || own.groups.contains(name),
             Grant::CdiDevice(name) => own.allow_cdi(name),
-            Grant::DockerPath(_) | Grant::Root => false,
+            Grant::DockerPath(_) | Grant::Root | Grant::Managed => false,
             Grant::Privileged => own.privileged,
         }
     }
@@ -240,9 +248,14 @@ mod tests {
 
     #[test]
     fn grants_are_read_as_they_are_written() {
-        for text in
-            ["host_paths=/", "groups=44", "cdi_devices=nvidia.com/gpu=0:1", "privileged", "root"]
-        {
+        for text in [
+            "host_paths=/",
+            "groups=44",
+            "cdi_devices=nvidia.com/gpu=0:1",
+            "privileged",
+            "root",
+            "managed",
+        ] {
             assert_eq!(text.parse::<Grant>().unwrap().shell_word(), text);
         }
         let all = [r#"host_paths=/a 'b"\$(c)/"#, "capabilities=cap_net_admin", "privileged=true"];

@@ -1,5 +1,6 @@
 //! Rules and effects of regions, sites and windows.
 
+mod host_config;
 mod inheritance;
 mod kubernetes;
 mod operation;

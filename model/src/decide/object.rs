@@ -29,6 +29,7 @@ impl Decision<'_> {
         };
         for spec in before.iter().map(|row| &row.spec).chain([spec]) {
             self.check_control_alerts(tenant, &draft.name, spec)?;
+            self.check_config_rights((tenant, &draft.name), spec, false)?;
         }
         self.check_references(tenant, &draft.name, spec)?;
         self.check_task_owner(tenant, &draft.name, spec)?;
@@ -64,6 +65,7 @@ impl Decision<'_> {
             self.object_changed(tenant, row)?;
         }
         self.task_owner_changed(tenant, kind, &draft.name, before.is_none())?;
+        self.follow_in_configs((tenant, &draft.name), kind, before.as_ref())?;
         done(resource, true)
     }
 
@@ -79,6 +81,7 @@ impl Decision<'_> {
             return Err(check::unknown(Code::UnknownObject, kind.word(), name, "resource"));
         };
         self.check_control_alerts(tenant, name, &row.spec)?;
+        self.check_config_rights((tenant, name), &row.spec, true)?;
         if kind == ObjectKind::Secret
             && let Some(users) = self.state.users_with(tenant, Some(name)).get(name)
             && let Some(user) = users.first()
@@ -106,6 +109,7 @@ impl Decision<'_> {
         self.emit(Event::ObjectRemoved { tenant: tenant.clone(), kind, name: name.clone() });
         self.object_changed(tenant, &row)?;
         self.task_owner_changed(tenant, kind, name, false)?;
+        self.follow_in_configs((tenant, name), kind, Some(&row))?;
         done(resource(tenant, kind, name), true)
     }
 

@@ -62,6 +62,7 @@ impl Decision<'_> {
             ObjectSpec::Route(route) => self.state.check_route(tenant, name, route),
             ObjectSpec::GitSource(source) => self.check_source(tenant, name, source),
             ObjectSpec::BackupPolicy(policy) => self.check_backup_policy(tenant, name, policy),
+            ObjectSpec::HostConfig(config) => self.check_host_config(tenant, name, config),
             ObjectSpec::Secret(secret) => self.check_backup_secret(tenant, name, secret),
             ObjectSpec::Notifier(_) => self.state.check_notifiers(tenant, name),
             ObjectSpec::Silence(silence) => self.check_window_of(tenant, silence),
@@ -121,6 +122,7 @@ impl Decision<'_> {
             | ObjectSpec::LogSink(_)
             | ObjectSpec::BackupPolicy(_)
             | ObjectSpec::GitSource(_)
+            | ObjectSpec::HostConfig(_)
             | ObjectSpec::Secret(_)
             | ObjectSpec::Silence(_)
             | ObjectSpec::Task(_)

@@ -4,6 +4,7 @@ use super::{HostAction, HostRunState, Maintenance, Operation};
 use crate::{
     Cluster, Contact, Host, HostState, JobKey, Name, State, Timestamp,
     deployment::workload,
+    host_config::ConfigView,
     job::counts::{JobHealth, job_health},
     state::index::in_contact,
 };
@@ -31,7 +32,13 @@ impl State {
                 .to_owned(),
             );
         }
-        let wait = (!operation.now).then(|| maintenance.of_host(&host.meta.name, operation.repeat));
+        let rollout = operation.config.as_deref();
+        let view = rollout.and_then(|rollout| ConfigView::of_config(self, tenant, &rollout.name));
+        if let Some(obstacle) = view.and_then(|view| view.obstacle(host)) {
+            return Some(obstacle);
+        }
+        let wait = (!operation.ignores_windows(host))
+            .then(|| maintenance.of_host(&host.meta.name, operation.repeat));
         match wait.flatten() {
             Some(wait) => Some(wait.text),
             None => self.obstacle_in_cluster(tenant, operation, host, maintenance.now),
@@ -54,7 +61,7 @@ impl State {
         }
         let cluster = self
             .cluster(tenant, self.cluster_of(tenant, &host.meta.name)?)
-            .filter(|_| takes_jobs_down(operation.action))?;
+            .filter(|_| disturbs_cluster(operation, host))?;
         let is_down = |other: &&Name| {
             self.host(tenant, other)
                 .is_some_and(|other| other.meta.name != host.meta.name && may_be_down(other, now))
@@ -117,6 +124,7 @@ impl State {
 /// Whether a run has taken a host down: it goes on, it has lost its host, or its operation was deleted a moment ago.
 fn may_be_down(host: &Host, now: Timestamp) -> bool {
     let begun = host.runs.iter().filter(|run| run.id.0 > 0).max_by_key(|run| run.id);
+    let begun = begun.filter(|run| run.action != HostAction::Configure || !host.is_unused());
     begun.filter(|run| takes_jobs_down(run.action)).is_some_and(|run| match run.state {
         HostRunState::Running => true,
         HostRunState::Failed => !host.is_connected() && !host.declared_lost,
@@ -133,6 +141,11 @@ pub(super) fn reaches(action: HostAction, host: &Host) -> bool {
     in_contact(host) || host.is_connected() && matches!(action, HostAction::Upgrade(_))
 }
 
-pub(super) fn takes_jobs_down(action: HostAction) -> bool {
+/// Whether a run on a host has to respect the other hosts of its cluster.
+pub(super) fn disturbs_cluster(operation: &Operation, host: &Host) -> bool {
+    takes_jobs_down(operation.action) && !operation.spares_jobs(host)
+}
+
+fn takes_jobs_down(action: HostAction) -> bool {
     !matches!(action, HostAction::Upgrade(_))
 }

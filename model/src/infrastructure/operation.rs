@@ -2,7 +2,7 @@
 
 use super::{KubernetesVersion, invalid};
 use crate::{
-    Added, Digest, Host, Labels, Name, Rejection, Revision, Timestamp, Uid,
+    Added, ConfigRollout, Digest, Host, Labels, Name, Rejection, Revision, Timestamp, Uid,
     limits::{MEMBERS_MAX, SOAK_MAX_MS},
 };
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,9 @@ pub enum HostAction {
     /// Remove that cluster with its data.
     #[serde(serialize_with = "crate::added_variant::<15, _>")]
     RemoveKubernetes,
+    /// Give the host a [`HostConfig`](crate::HostConfig), or remove it.
+    #[serde(serialize_with = "crate::added_variant::<18, _>")]
+    Configure,
 }
 
 impl HostAction {
@@ -39,6 +42,7 @@ impl HostAction {
             Self::InstallKubernetes => "install_kubernetes",
             Self::UpgradeKubernetes => "upgrade_kubernetes",
             Self::RemoveKubernetes => "remove_kubernetes",
+            Self::Configure => "configure",
         }
     }
 
@@ -48,8 +52,8 @@ impl HostAction {
     }
 
     /// The time after which a host that has reported neither progress nor its result counts as failed, in ms.
-    pub(super) fn deadline_ms(self) -> u64 {
-        60_000 * if self == Self::Reboot { 45 } else { 180 }
+    pub(crate) fn deadline_ms(self) -> u64 {
+        60_000 * if matches!(self, Self::Reboot | Self::Configure) { 45 } else { 180 }
     }
 }
 
@@ -81,6 +85,9 @@ pub struct Operation {
     /// For a removal of Kubernetes: the id of the installation that may be deleted on each host.
     #[serde(default)]
     pub delete_data: Added<1545, BTreeMap<Name, String>>,
+    /// The versions of the configuration that owns it.
+    #[serde(default)]
+    pub config: Added<1875, Option<Box<ConfigRollout>>>,
 }
 
 impl Operation {
@@ -104,8 +111,7 @@ impl Operation {
     pub(crate) fn includes(&self, host: &Host) -> bool {
         host.state == crate::HostState::Onboarded
             && host.meta.deletion.is_none()
-            && (self.hosts.is_empty() || self.hosts.contains(&host.meta.name))
-            && self.selector.iter().all(|(key, value)| host.label(key) == Some(value))
+            && host.is_selected(&self.hosts, &self.selector)
             && (self.action != HostAction::UpgradeKubernetes
                 || !self.hosts.is_empty()
                 || host.kubernetes_version().is_some())

@@ -5,11 +5,11 @@
 
 use super::{
     HostAction, HostRun, HostRunState, Maintenance, Operation,
-    obstacle::{reaches, takes_jobs_down},
+    obstacle::{disturbs_cluster, reaches},
 };
 use crate::{
     Component, Host, HostState, Name, Object, ObjectSpec, State, Timestamp, Uid, Work,
-    limits::HOST_RUNS_MAX,
+    host_config::ConfigView, limits::HOST_RUNS_MAX,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +19,18 @@ const POLICY_PAUSE_MS: u64 = 20 * 3_600_000;
 
 /// The hosts of an operation, by the state of their newest run.
 pub type OperationCounts = BTreeMap<HostRunState, u32>;
+
+/// A change of a host's run: host, new state and text. `Waiting` adds a run.
+pub(crate) type RunStep = (Name, HostRunState, String);
+
+pub(crate) fn run_step(host: &Host, state: HostRunState, text: &str) -> RunStep {
+    (host.meta.name.clone(), state, text.to_owned())
+}
+
+/// Whether a run of a standing operation still says something about the present.
+pub(crate) fn is_recent(run: &HostRun, now: Timestamp) -> bool {
+    now < run.since.plus_ms(POLICY_PAUSE_MS)
+}
 
 impl State {
     /// The hosts on which the newest run of an operation is in a state, each with that run.
@@ -71,6 +83,10 @@ impl State {
         host.runs.iter().position(|run| run.state.has_ended() && !holds(run))
     }
 
+    pub(crate) fn has_room_for_run(&self, tenant: &Name, host: &Host) -> bool {
+        host.runs.len() < HOST_RUNS_MAX || self.oldest_spare_run(tenant, host).is_some()
+    }
+
     /// The hosts that an operation is meant for.
     pub(crate) fn hosts_for<'a>(
         &'a self,
@@ -78,20 +94,17 @@ impl State {
         operation: &'a Operation,
     ) -> impl Iterator<Item = &'a Host> {
         let named = operation.hosts.iter().filter_map(move |name| self.host(tenant, name));
-        let all = operation.hosts.is_empty().then(|| {
-            let all = self.hosts.range((tenant.clone(), Name::first())..);
-            all.take_while(move |((of, _), _)| of == tenant).map(|(_, row)| row)
-        });
+        let all = operation.hosts.is_empty().then(|| self.hosts_of_tenant(tenant));
         named.chain(all.into_iter().flatten()).filter(move |row| operation.includes(row))
     }
 
     /// The hosts that wait, in their order, and whether a success that `counts` lets them go together.
-    fn waiting_hosts<'a>(
+    pub(crate) fn waiting_hosts<'a>(
         &'a self,
         tenant: &'a Name,
         uid: Uid,
         action: HostAction,
-        counts: impl Fn(&HostRun) -> bool,
+        counts: impl Fn(&Host, &HostRun) -> bool,
     ) -> (Vec<&'a Host>, bool) {
         let runs = |state| self.runs_in(tenant, uid, state);
         let mut waiting: Vec<&Host> = runs(HostRunState::Waiting).map(|(host, _)| host).collect();
@@ -106,7 +119,7 @@ impl State {
             waiting.retain(is_first);
             return (waiting, false);
         }
-        let successes = || runs(HostRunState::Succeeded).filter(|(_, run)| counts(run));
+        let successes = || runs(HostRunState::Succeeded).filter(|(host, run)| counts(host, run));
         let mut is_proven =
             successes().any(|(_, run)| run.check.as_ref().is_none_or(|check| check.had_jobs));
         if !is_proven && !self.is_before(15) {
@@ -155,8 +168,6 @@ impl State {
             return Vec::new();
         }
         let runs = |state| self.runs_in(tenant, row.meta.uid, state);
-        let step =
-            |host: &Host, state, text: &str| (host.meta.name.clone(), state, text.to_owned());
         let failure = |(host, run): (&Host, &HostRun)| {
             let text = match run.watched() {
                 Some(_) => self.watch_failure((tenant, host), (operation, run), now),
@@ -164,46 +175,62 @@ impl State {
                     <= now)
                     .then(|| "the host did not report its result in time".to_owned()),
             };
-            Some(step(host, HostRunState::Failed, &text?))
+            Some(run_step(host, HostRunState::Failed, &text?))
         };
         let mut steps: Vec<_> = runs(HostRunState::Running).filter_map(failure).collect();
+        if steps.is_empty()
+            && let Some(view) = ConfigView::new(self, tenant, row)
+        {
+            return view.steps(maintenance, now);
+        }
         if !steps.is_empty() || runs(HostRunState::Failed).next().is_some() {
             return steps;
         }
-        let is_recent = |run: &HostRun| now < run.since.plus_ms(POLICY_PAUSE_MS);
         if operation.repeat {
             let is_due = |host: &&Host| {
                 let last = host.runs.iter().rfind(|run| run.uid == row.meta.uid);
-                last.is_none_or(|run| run.state.has_ended() && !is_recent(run))
-                    && (host.runs.len() < HOST_RUNS_MAX
-                        || self.oldest_spare_run(tenant, host).is_some())
+                last.is_none_or(|run| run.state.has_ended() && !is_recent(run, now))
+                    && self.has_room_for_run(tenant, host)
                     && host.facts.components.iter().any(|part| part.kind == Component::UPDATES)
             };
             steps.extend(
                 self.hosts_for(tenant, operation)
                     .filter(is_due)
-                    .map(|host| step(host, HostRunState::Waiting, "")),
+                    .map(|host| run_step(host, HostRunState::Waiting, "")),
             );
         }
         let (waiting, is_proven) =
-            self.waiting_hosts(tenant, row.meta.uid, operation.action, |run| {
-                !operation.repeat || is_recent(run)
+            self.waiting_hosts(tenant, row.meta.uid, operation.action, |_, run| {
+                !operation.repeat || is_recent(run, now)
             });
         let limit = if is_proven { operation.parallel as usize } else { 1 };
-        let (mut room, mut busy) =
-            (limit.saturating_sub(runs(HostRunState::Running).count()), BTreeSet::new());
-        for host in waiting {
+        let room = limit.saturating_sub(runs(HostRunState::Running).count());
+        steps.extend(self.give_turns(tenant, operation, &waiting, room, maintenance));
+        steps
+    }
+
+    /// Begins the runs of up to `room` waiting hosts, and skips those that will never begin.
+    pub(crate) fn give_turns(
+        &self,
+        tenant: &Name,
+        operation: &Operation,
+        waiting: &[&Host],
+        mut room: usize,
+        maintenance: &Maintenance<'_>,
+    ) -> Vec<RunStep> {
+        let (mut steps, mut busy) = (Vec::new(), BTreeSet::new());
+        for &host in waiting {
             if let Some(reason) = self.reason_to_skip(tenant, operation, host) {
-                steps.push(step(host, HostRunState::Skipped, &reason));
+                steps.push(run_step(host, HostRunState::Skipped, &reason));
             } else if room > 0
                 && self.obstacle_of_run(tenant, operation, host, maintenance).is_none()
             {
                 let cluster = self
                     .cluster_of(tenant, &host.meta.name)
-                    .filter(|_| takes_jobs_down(operation.action));
+                    .filter(|_| disturbs_cluster(operation, host));
                 if cluster.is_none_or(|cluster| busy.insert(cluster)) {
                     room -= 1;
-                    steps.push(step(host, HostRunState::Running, ""));
+                    steps.push(run_step(host, HostRunState::Running, ""));
                 }
             }
         }

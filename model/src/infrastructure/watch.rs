@@ -89,8 +89,12 @@ impl State {
         // Charts cannot run before an installation or after a removal, so they say nothing about these.
         let keeps_charts =
             !matches!(run.action, HostAction::InstallKubernetes | HostAction::RemoveKubernetes);
+        // The jobs of a new host wait for its other configurations, which wait for this run.
+        let is_before_jobs = run.action == HostAction::Configure
+            && run.check.as_ref().is_some_and(|check| !check.had_jobs);
         self.jobs_on(tenant, name).chain(homeless).filter(move |(key, job)| {
             job.active
+                && !is_before_jobs
                 && job.uid.revision < run.id
                 && (keeps_charts || job.workload.driver != DriverKind::Helm)
                 && run.check.as_ref().is_some_and(|check| !check.unhealthy.contains(key))

@@ -1,8 +1,8 @@
 //! Secrets: values that only the hosts of their jobs read. The log and the state have them encrypted.
 
 use crate::{
-    Deployment, Digest, Key, Name, Object, ObjectKind, ObjectSpec, Rejection, Revision, State,
-    Task, TaskOwner, Value, ValuePart,
+    Deployment, Digest, Key, Name, ObjectKind, ObjectSpec, Rejection, Revision, State, Task,
+    TaskOwner, Value, ValuePart,
     decide::check,
     limits::{SECRET_KEYS_MAX, SECRET_MAX_BYTES},
     rejection::Code,
@@ -297,20 +297,24 @@ impl State {
                 users.entry(secret.clone()).or_default().insert(user);
             }
         }
+        for (name, config) in self.host_configs(tenant) {
+            for (secret, _) in config.content.secrets() {
+                users.entry(secret).or_default().insert(format!("hostconfigs/{name}"));
+            }
+        }
         for (name, route) in self.routes(tenant) {
             if let Some(secret) = &route.tls_secret {
                 users.entry(secret.clone()).or_default().insert(format!("routes/{name}"));
             }
         }
-        let first = (tenant.clone(), ObjectKind::Registry, Name::first());
-        let registries = self.objects.range(first..);
-        for ((_, _, name), row) in registries
-            .take_while(|((of, kind, _), _)| of == tenant && *kind == ObjectKind::Registry)
-        {
-            if let Object { spec: ObjectSpec::Registry(registry), .. } = row
+        for row in self.objects_of(tenant, ObjectKind::Registry) {
+            if let ObjectSpec::Registry(registry) = &row.spec
                 && let Some(secret) = &registry.credentials
             {
-                users.entry(secret.clone()).or_default().insert(format!("registries/{name}"));
+                users
+                    .entry(secret.clone())
+                    .or_default()
+                    .insert(format!("registries/{}", row.meta.name));
             }
         }
         users

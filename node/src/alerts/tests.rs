@@ -378,6 +378,7 @@ fn an_operation_that_cannot_begin_remains_a_case_of_its_lost_host() {
         soak_ms: Default::default(),
         version: Default::default(),
         delete_data: Default::default(),
+        config: Default::default(),
     };
     owner.fleet.user(apply("patch", ObjectSpec::Operation(operation)));
     let at = (name("acme"), ObjectKind::Operation, name("patch"));

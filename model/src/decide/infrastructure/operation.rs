@@ -117,7 +117,7 @@ impl Decision<'_> {
     }
 
     /// Ends all its runs. An agent that has begun a command lets it finish, and begins no further one.
-    fn forget_operation(&mut self, tenant: &Name, row: &Object) {
+    pub(super) fn forget_operation(&mut self, tenant: &Name, row: &Object) {
         let defers = !self.fits(self.state.runs_in(tenant, row.meta.uid, HostRunState::Waiting));
         if defers {
             self.defer(tenant, Work::OperationEnd(row.meta.uid));
@@ -208,6 +208,10 @@ impl Decision<'_> {
 
     pub(super) fn advance_operation(&mut self, tenant: &Name, name: &Name) -> Decided {
         let (row, now) = (self.need_operation(tenant, name)?, self.context.time);
+        if self.state.is_config_removed(tenant, &row, now) {
+            self.remove_config_operation(tenant, &row);
+            return done("", true);
+        }
         let mut steps = self.state.operation_steps(
             tenant,
             &row,

@@ -162,6 +162,7 @@ fn change(kind: ChangeKind, strategy: &Strategy) -> Command {
             soak_ms,
             version,
             delete_data,
+            config: Default::default(),
         };
         apply_object("work", ObjectSpec::Operation(spec))
     };

@@ -57,6 +57,7 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
         soak_ms: Some(1_000_u64).into(),
         version: Default::default(),
         delete_data: Default::default(),
+        config: Default::default(),
     };
     match host.kubernetes() {
         None => operation.version.0 = VERSIONS[rng.index(2)].parse().ok(),

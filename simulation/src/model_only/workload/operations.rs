@@ -33,6 +33,7 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
         soak_ms: Default::default(),
         version: Default::default(),
         delete_data: Default::default(),
+        config: Default::default(),
     };
     Some(apply_object(operation.as_str(), ObjectSpec::Operation(spec)))
 }

@@ -1,0 +1,187 @@
+//! The next steps of a configuration's operation: the hosts that need a run, and those that may begin out of turn.
+
+use super::{ConfigRollout, ConfigVersion, HostConfig, fill::Stamper};
+use crate::{
+    Host, HostRun, HostRunState, Maintenance, Name, Object, ObjectKind, ObjectSpec, Operation,
+    State, Timestamp, Uid,
+    infrastructure::{RunStep, is_recent, run_step},
+};
+
+/// The least time between two runs on a host, so that a stamp which never arrives causes no tight loop.
+const PAUSE_MS: u64 = 60_000;
+
+impl Operation {
+    /// Whether it brings a new host the configuration for which the host's first work waits.
+    pub(crate) fn is_awaited_by(&self, host: &Host) -> bool {
+        self.config.as_deref().is_some_and(|rollout| host.awaits(&rollout.name))
+    }
+
+    /// Whether a host may begin outside its windows, and in a freeze.
+    pub fn ignores_windows(&self, host: &Host) -> bool {
+        self.now || self.is_awaited_by(host)
+    }
+
+    /// Whether it is a configuration that cannot disturb a job of this host.
+    pub(crate) fn spares_jobs(&self, host: &Host) -> bool {
+        let Some(rollout) = self.config.as_deref() else { return false };
+        let only_allows = |version: &ConfigVersion| {
+            let content = &version.content;
+            content.settings.is_empty() && content.reload.is_empty() && !content.reboot
+        };
+        host.is_unused()
+            || rollout.paths.is_empty() && rollout.current.as_ref().is_some_and(only_allows)
+    }
+}
+
+/// The operation of a configuration in one state.
+pub(crate) struct ConfigView<'a> {
+    pub(super) state: &'a State,
+    pub(super) tenant: &'a Name,
+    pub(crate) operation: &'a Operation,
+    pub(crate) rollout: &'a ConfigRollout,
+    uid: Uid,
+    stamper: Option<Stamper<'a>>,
+}
+
+impl<'a> ConfigView<'a> {
+    /// `None` unless the row is the operation of a configuration.
+    pub(crate) fn new(state: &'a State, tenant: &'a Name, row: &'a Object) -> Option<Self> {
+        let ObjectSpec::Operation(operation) = &row.spec else { return None };
+        let rollout = operation.config.as_deref()?;
+        let stamper = rollout.current.as_ref().map(Stamper::new);
+        Some(Self { state, tenant, operation, rollout, uid: row.meta.uid, stamper })
+    }
+
+    pub(crate) fn of_config(state: &'a State, tenant: &'a Name, config: &Name) -> Option<Self> {
+        let at = (tenant.clone(), ObjectKind::Operation, HostConfig::operation_name(config));
+        Self::new(state, tenant, state.objects.get(&at)?)
+            .filter(|view| view.rollout.name == *config)
+    }
+
+    fn hosts_in(&self, state: HostRunState) -> impl Iterator<Item = &'a Host> + use<'a> {
+        self.state.runs_in(self.tenant, self.uid, state).map(|(host, _)| host)
+    }
+
+    /// The current version, if it selects the host.
+    pub(super) fn current_for(&self, host: &Host) -> Option<&'a ConfigVersion> {
+        let Operation { hosts, selector, .. } = self.operation;
+        self.rollout.current.as_ref().filter(|_| host.is_selected(hosts, selector))
+    }
+
+    /// Whether the configuration selects the host, or is on it.
+    pub(super) fn concerns(&self, host: &Host) -> bool {
+        self.current_for(host).is_some() || host.config_stamp(&self.rollout.name).is_some()
+    }
+
+    /// Whether the host has committed the current version, with whatever values.
+    pub(super) fn has_arrived(&self, host: &Host) -> bool {
+        let both = self.rollout.current.as_ref().zip(host.config_stamp(&self.rollout.name));
+        both.is_some_and(|(version, stamp)| version.has_stamp(stamp))
+    }
+
+    /// Whether the stamp of the host is not the one that it should have in the end.
+    pub(super) fn is_due(&self, host: &Host) -> bool {
+        let stamper = self.current_for(host).and(self.stamper.as_ref());
+        let wanted =
+            stamper.map(|stamper| stamper.stamp(self.state.label_sources(self.tenant, host), host));
+        wanted.as_deref() != host.config_stamp(&self.rollout.name)
+    }
+
+    fn is_halted(&self) -> bool {
+        self.hosts_in(HostRunState::Failed).next().is_some()
+    }
+
+    /// The newest version that has worked on a host and failed on none.
+    pub(crate) fn proven(&self) -> Option<&'a ConfigVersion> {
+        let has_worked = !self.is_halted()
+            && self.hosts_in(HostRunState::Succeeded).any(|host| self.has_arrived(host));
+        if has_worked { self.rollout.current.as_ref() } else { self.rollout.proven.as_ref() }
+    }
+
+    /// The version that a new host gets out of turn, so that a slow or halted wave does not keep it from its jobs.
+    fn proven_for(&self, host: &Host) -> Option<&'a ConfigVersion> {
+        let is_new = host.awaits(&self.rollout.name) && host.failed_try(self.uid).is_none();
+        self.current_for(host).filter(|_| is_new).and_then(|_| self.proven())
+    }
+
+    /// The version that the next run gives a host; `None` for a removal.
+    pub(super) fn version_for(&self, host: &Host) -> Option<&'a ConfigVersion> {
+        self.proven_for(host).or_else(|| self.current_for(host))
+    }
+
+    fn needs_run(&self, host: &Host, now: Timestamp) -> bool {
+        let is_over = |run: &HostRun| {
+            matches!(run.state, HostRunState::Succeeded | HostRunState::Skipped)
+                && run.since.plus_ms(PAUSE_MS) <= now
+        };
+        host.is_in_service()
+            && host.is_managed()
+            && host.runs.iter().rfind(|run| run.uid == self.uid).is_none_or(is_over)
+            && self.is_due(host)
+            && self.state.has_room_for_run(self.tenant, host)
+    }
+
+    fn reason_to_skip(&self, host: &Host) -> Option<&'static str> {
+        if !host.is_in_service() || !self.concerns(host) {
+            Some("the configuration is no longer meant for this host")
+        } else if !host.is_managed() {
+            Some("the host is locked")
+        } else {
+            // After a failure during the watch, a host has the stamp, but still has to show that its jobs run.
+            let is_done = !self.is_due(host) && host.failed_try(self.uid).is_none();
+            is_done.then_some("already configured")
+        }
+    }
+
+    /// The runs that change now. Turns are given once nothing else is left.
+    pub(crate) fn steps(&self, maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<RunStep> {
+        let Self { state, tenant, operation, uid, .. } = *self;
+        let mut steps = Vec::new();
+        for host in self.hosts_in(HostRunState::Waiting) {
+            if let Some(reason) = self.reason_to_skip(host) {
+                steps.push(run_step(host, HostRunState::Skipped, reason));
+            } else if self.proven_for(host).is_some()
+                && state.obstacle_of_run(tenant, operation, host, maintenance).is_none()
+            {
+                steps.push(run_step(host, HostRunState::Running, ""));
+            }
+        }
+        let due = state.hosts_of_tenant(tenant).filter(|host| self.needs_run(host, now));
+        steps.extend(due.map(|host| run_step(host, HostRunState::Waiting, "")));
+        if !steps.is_empty() || self.is_halted() {
+            return steps;
+        }
+        // A removal proves nothing about the content, and the content nothing about a removal.
+        let only_removes =
+            self.hosts_in(HostRunState::Waiting).all(|host| self.current_for(host).is_none());
+        let (waiting, is_proven) =
+            state.waiting_hosts(tenant, uid, operation.action, |host, run| {
+                is_recent(run, now)
+                    && if only_removes { !self.concerns(host) } else { self.has_arrived(host) }
+            });
+        let limit = if is_proven { operation.parallel as usize } else { 1 };
+        let running = self.hosts_in(HostRunState::Running);
+        let in_turn = running.filter(|host| self.proven_for(host).is_none()).count();
+        state.give_turns(tenant, operation, &waiting, limit.saturating_sub(in_turn), maintenance)
+    }
+}
+
+impl State {
+    /// Whether a row is the operation of a deleted configuration that has left all hosts.
+    pub fn is_config_removed(&self, tenant: &Name, row: &Object, now: Timestamp) -> bool {
+        let ObjectSpec::Operation(operation) = &row.spec else { return false };
+        let deleted = operation.config.as_deref().filter(|rollout| rollout.current.is_none());
+        let Some(rollout) = deleted else { return false };
+        // The trial of a version that was superseded may still commit.
+        let may_commit = |run: &HostRun| {
+            run.operation == row.meta.name
+                && (run.state == HostRunState::Running
+                    || *run.is_orphaned == Some(true)
+                        && now < run.since.plus_ms(run.action.deadline_ms()))
+        };
+        let mut hosts = self.hosts_of_tenant(tenant).filter(|host| host.is_in_service());
+        !hosts.any(|host| {
+            host.config_stamp(&rollout.name).is_some() || host.runs.iter().any(may_commit)
+        })
+    }
+}
