@@ -6,6 +6,7 @@ pub(crate) mod forward;
 mod guards;
 mod log_forwarding;
 mod machine;
+mod managed;
 mod state;
 mod usage;
 
@@ -15,6 +16,7 @@ pub use forward::ForwardConfig;
 pub use guards::GuardsConfig;
 pub use log_forwarding::LogForwardingConfig;
 pub use machine::{HostKubernetesConfig, MachineConfig};
+pub use managed::{ManagedLayer, ManagedSettings, SettingsCheck};
 pub use state::{AgentStateConfig, StateBounds, Tuning};
 pub use usage::{ProblemsConfig, UsageConfig};
 
@@ -74,6 +76,8 @@ pub struct AgentConfig {
     pub data_gc: DataGcConfig,
     /// Tells other processes of this machine whether the agent is in contact.
     pub contact: crate::contact::ContactFile,
+    /// The state of the settings from the control plane.
+    pub managed: ManagedLayer,
 }
 
 /// A Kubernetes cluster on which an agent installs charts.
@@ -110,6 +114,11 @@ pub struct NetworkConfig {
     pub port_from: u16,
     /// This is the last such port. Set both or neither.
     pub port_to: u16,
+    /// The agent and its commands use this proxy, such as `http://proxy.example.com:3128`. It replaces the variables
+    /// `HTTPS_PROXY` and `HTTP_PROXY`.
+    pub proxy: String,
+    /// These names and networks, separated by commas, are reached without the proxy. It replaces `NO_PROXY`.
+    pub no_proxy: String,
 }
 
 /// Sessions with control nodes.
@@ -227,6 +236,7 @@ impl AgentConfig {
             guards: GuardsConfig::default(),
             data_gc: DataGcConfig::default(),
             contact: Default::default(),
+            managed: ManagedLayer::default(),
         }
     }
 
@@ -265,6 +275,14 @@ impl AgentConfig {
             return Err((
                 "network.port_from",
                 "set it together with network.port_to, which must not be lower",
+            ));
+        }
+        let proxy = &self.network.proxy;
+        let is_url = proxy.starts_with("http://") && proxy.parse::<hyper::Uri>().is_ok();
+        if !proxy.is_empty() && !is_url {
+            return Err((
+                "network.proxy",
+                "write it as http://HOST:PORT, and percent-encode special characters in a login",
             ));
         }
         self.usage.validate().and_then(|()| self.forward.validate())?;

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use artifact::app_image::Interpreter;
-use futures::future::LocalBoxFuture;
+use futures::future::{FutureExt, LocalBoxFuture};
 use identity::{Entropy, RotatingCertificate};
 use model::{
     AgentCapabilities, Clock, Component, DriverKind, FEATURE_LEVEL_MAX, HostProfile, Resources,
@@ -38,7 +38,7 @@ use crate::host::{add_component, addresses::addresses, cut};
 use crate::host_files::load_or_default;
 use crate::images::distribution::DistributionSource;
 use crate::images::{HostImages, StoredImages};
-use crate::machine::{AgentUpgrade, HostKubernetes, OperationRunner};
+use crate::machine::{Handover, HostKubernetes, OperationRunner};
 use crate::moves::DiskMoves;
 use crate::peers::PeerNetwork;
 use crate::routes::reach::ReachWatch;
@@ -81,24 +81,27 @@ pub fn run_host_agent(
                 .await
                 .inspect_err(note)?
         {
+            let Handover::Upgrade(upgrade) = handover else {
+                return until.now_or_never().ok_or_else(|| crate::machine::restart().into());
+            };
             tokio::select! {
                 biased;
                 () = &mut until => break,
-                () = handover.carry_out() => {}
+                () = (*upgrade).carry_out() => {}
             }
         }
         Ok(())
     })
 }
 
-/// Returns with a handover if another program is to take over.
+/// Returns with a handover if a program has to start.
 async fn run(
     mut config: AgentConfig,
     join: Option<JoinOptions>,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     until: &mut LocalBoxFuture<'static, ()>,
-) -> Result<Option<AgentUpgrade>, RunError> {
+) -> Result<Option<Handover>, RunError> {
     if config.kubernetes.is_none() {
         config.machine.identify();
     }
@@ -191,7 +194,7 @@ async fn run_identities(
     (driver, images, local): (Arc<dyn Driver>, Arc<StoredImages<RealDisk>>, Option<HostKubernetes>),
     backups: Option<DiskBackups>,
     mut until: Pin<&mut impl Future<Output = ()>>,
-) -> Result<Option<AgentUpgrade>, RunError> {
+) -> Result<Option<Handover>, RunError> {
     let distributions: Arc<dyn DistributionSource> = images.clone();
     let (peers, images): (_, Arc<dyn HostImages>) = (images.peers.clone(), images);
     let kubernetes = local.map(|local| (local, distributions));
@@ -203,7 +206,7 @@ async fn run_identities(
             &renewal.config.data,
             (images.clone(), tenant.clone()),
         );
-        let operator = operator.with_kubernetes(kubernetes.clone());
+        let operator = operator.with_kubernetes(kubernetes.clone()).with_layer(&renewal.config);
         let secrets_key = renewal.certificate.current().sealing_keys().key(&[]);
         let volumes = backups.as_ref().map(|local| local.store.clone());
         let (own, nodes) = ((tenant.clone(), host.clone()), renewal.control_nodes.clone());

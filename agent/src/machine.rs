@@ -1,23 +1,30 @@
-//! Carries out operations on the machine itself: reboots, updates of the operating system, upgrades of the agent, and
-//! the installation of Kubernetes.
+//! Carries out operations on the machine itself: reboots, updates of the operating system, upgrades of the agent,
+//! configurations, and the installation of Kubernetes.
 //!
 //! The operator runs beside the main loop, so jobs are looked after meanwhile. Its journal is written before each step
 //! that may end the agent, so the next start goes on with the same run.
 
 mod commands;
+mod host_config;
 mod journal;
 mod kubernetes;
 mod probation;
 mod programs;
+mod restart;
 mod runner;
 #[cfg(test)]
 mod tests;
 mod units;
 
+pub use crate::config::ManagedSettings;
+pub(crate) use host_config::used_path;
+pub use host_config::{configured_files, edited_files, managed_settings, recover_config};
 pub(crate) use kubernetes::HostKubernetes;
 pub use probation::note_orderly_stop;
 pub(crate) use programs::{AgentUpgrade, note_new_host};
 pub use programs::{is_upgraded, switch_program};
+pub use restart::adopt_proxy;
+pub(crate) use restart::restart;
 pub(crate) use runner::OperationRunner;
 pub use units::pause_after_rejection;
 pub(crate) use units::show_on_console;
@@ -26,6 +33,14 @@ use api::v1;
 use model::{HostAction, InstalledKubernetes};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
+
+/// The reason why the operator ends.
+pub(crate) enum Handover {
+    /// Another program is to take over.
+    Upgrade(Box<AgentUpgrade>),
+    /// This program has to load its settings again, and to connect anew.
+    Restart,
+}
 
 /// An ordered run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,12 +57,16 @@ pub(crate) struct OperationInput {
     pub(crate) order: Option<OperationOrder>,
     /// The details of that order, if it is about Kubernetes.
     pub(crate) kubernetes: Option<v1::KubernetesOrder>,
+    /// The details of that order, if it is about a configuration. They may have secrets.
+    pub(crate) config: Option<v1::HostConfigOrder>,
     /// Whether that order is an upgrade to programs that an admin has chosen.
     pub(crate) has_admins_program: bool,
     /// Whether the present session has delivered all orders.
     pub(crate) in_contact: bool,
     /// The ordered jobs that are not ready. Known only while there is an order, or a system on trial.
     pub(crate) unready: BTreeSet<String>,
+    /// The other ordered jobs.
+    pub(crate) ready: BTreeSet<String>,
     /// Time until jobs would stop without an agent, in ms; `None` if none would.
     pub(crate) lease_left_ms: Option<u64>,
     /// Whether a job can defer the order.
@@ -66,12 +85,14 @@ pub(crate) struct OperationOutput {
     pub(crate) asks_since: Option<u64>,
     /// The available updates of the operating system.
     pub(crate) updates: Vec<String>,
-    /// Whether the system is kept only if its jobs come back.
+    /// Whether the system or a configuration is kept only if its jobs come back.
     pub(crate) is_on_trial: bool,
     /// The image from which this program came, if it is not the installed one.
     pub(crate) program: Option<String>,
     /// The Kubernetes that an operation has installed.
     pub(crate) kubernetes: Option<InstalledKubernetes>,
+    /// The stamps of the committed configurations, by their names; `None` on a locked host.
+    pub(crate) configs: Option<BTreeMap<String, String>>,
     /// Problems that need a person, each with its detail.
     pub(crate) problems: BTreeMap<&'static str, String>,
 }

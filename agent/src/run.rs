@@ -149,7 +149,8 @@ pub(crate) async fn run_with<D: Disk>(
         () = &mut until => return Ok(()),
         recovered = agent.recover() => recovered?,
     }
-    // Hello has to carry the problems that the last run reported.
+    // Hello has to carry the host's configurations, and the problems that the last run reported.
+    agent.follow_findings();
     agent.follow_usage();
     // The set aborts the task when this function returns.
     let _session_task = JoinSet::from_iter([session.run()]);

@@ -3,6 +3,7 @@
 
 mod allow;
 mod import;
+mod managed;
 pub(crate) mod on_site;
 mod panics;
 pub(crate) mod settings;
@@ -17,7 +18,6 @@ use anyhow::{Context, Result};
 use cli::{Failure, Output};
 use node::{LogFormat, SystemClock};
 use serde_json::json;
-use settings::AgentSettings;
 use std::{
     env,
     fmt::Display,
@@ -226,24 +226,27 @@ pub(crate) fn run(arguments: Arguments, global: &cli::GlobalFlags) -> ExitCode {
 
 fn run_agent(run: RunArguments, global: &cli::GlobalFlags) -> Result<()> {
     panics::exit_on_panic();
-    let settings = AgentSettings::load(run.config.as_deref(), variables(), flags(&run)?)?;
+    let (file, flags) = (run.config.clone(), flags(&run)?);
+    let sources = managed::LocalSources { file, env: variables().collect(), flags };
+    let settings = sources.load(&[])?;
     if run.print_config {
         // The install script checks its token this way, before it replaces that of a running agent.
         if run.host.is_some() {
             ticket(run.join.as_deref(), run.host.as_deref())?;
         }
-        return print(node::config::to_toml(&settings).trim_end());
+        return print(sources.printed(&settings, &run.data)?.trim_end());
     }
     let ticket = ticket(run.join.as_deref(), run.host.as_deref())?;
     let format = if run.log_format == "json" { LogFormat::Json } else { LogFormat::Text };
     node::start_logs(format, env::var(node::LOG_VARIABLE).ok().as_deref())?;
-    let mut config = settings.into_config(run.data, global.server.clone());
+    let config = settings.into_config(run.data, global.server.clone());
     if run.check_state {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         return Ok(runtime.block_on(agent::host_agent::check_state(&config))?);
     }
     let data = config.data.clone();
     agent::machine::switch_program(&data, &config.machine.boot_id_file);
+    let mut config = sources.complete(config)?;
     let (registries, keep_in, has_mirror) = (run.registries, run.keep_in, run.mirror);
     config.kubernetes = run.kubeconfig.map(|kubeconfig| KubernetesConfig {
         kubeconfig,

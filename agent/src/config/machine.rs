@@ -8,6 +8,9 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MachineConfig {
+    /// If true, admins may give this host settings and files, and run commands as the agent's user:
+    /// docs/host-configuration.md.
+    pub managed: bool,
     /// If true, operations may reboot the machine with systemd.
     pub allow_reboot: bool,
     /// If true, operations may update Debian or Ubuntu with apt.
@@ -119,6 +122,7 @@ impl HostKubernetesConfig {
 impl Default for MachineConfig {
     fn default() -> Self {
         Self {
+            managed: false,
             allow_reboot: false,
             allow_os_update: false,
             reboot_command: String::new(),

@@ -64,6 +64,7 @@ pub(crate) async fn install_next_identity<D: Disk>(
     if before.is_none_or(|saved| saved.identity() != bundle.identity()) {
         outdated.extend([config.tasks_path(), last_lines::failures_path(&config.data)]);
         outdated.push(config.data.join(crate::backups::JOURNAL_FILE));
+        outdated.push(crate::machine::used_path(&config.data));
         end_jobs(driver).await?;
         let detached = detach_all(&config.data).and_then(|_| sinks::forget(&config.data));
         detached.map_err(|source| storage::Fault::Io {

@@ -1,5 +1,9 @@
 //! Runs the commands of the host's settings.
 
+use nix::{
+    sys::signal::{Signal, killpg},
+    unistd::Pid,
+};
 use std::{
     ffi::OsString,
     fs::{self, File},
@@ -92,6 +96,35 @@ pub(super) async fn run(
     let mut child = start(command, variables, file.try_clone()?, file)?;
     note_start(&child, log)?;
     unless_stalled(child.wait(), || progress(log), "it").await?
+}
+
+/// Kills the last command with this log, with its process group, if it still runs.
+fn kill_earlier(log: &Path) {
+    let before = fs::read_to_string(log.with_extension("pid")).unwrap_or_default();
+    let pid = before.split(' ').next().unwrap_or_default();
+    if mark_of(pid).is_some_and(|mark| mark == before)
+        && let Ok(pid) = pid.parse()
+    {
+        _ = killpg(Pid::from_raw(pid), Signal::SIGKILL);
+    }
+}
+
+/// Runs a command in place of the one before, and kills it at the limit. Its status is `None` then.
+pub(super) async fn run_within(
+    command: &str,
+    log: &Path,
+    limit: Duration,
+) -> io::Result<Option<ExitStatus>> {
+    kill_earlier(log);
+    // A revert has to work on a full disk.
+    let file = File::create(log).or_else(|_| File::create("/dev/null"))?;
+    let mut child = start(command, &[], file.try_clone()?, file)?;
+    drop(note_start(&child, log));
+    let status = timeout(limit, child.wait()).await.ok();
+    if let Some(pid) = child.id().filter(|_| status.is_none()) {
+        _ = killpg(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
+    }
+    status.transpose()
 }
 
 /// The lines that a command prints into `output`; `None` if it fails. Its errors go to that name with `.log`.

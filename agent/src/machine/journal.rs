@@ -41,6 +41,8 @@ pub(super) struct OperationJournal {
     pub(super) deferred_ms: u64,
     /// The application that was still busy at its limit.
     pub(super) overdue: Option<String>,
+    /// Whether the trial of a configuration has begun.
+    pub(super) has_tried: bool,
     pub(super) ending: Option<OperationResult>,
 }
 

@@ -1,18 +1,20 @@
 //! Takes the steps of the ordered run, and looks for updates in between.
 
+mod configure;
 mod idle;
 mod kubernetes;
 mod os_update;
 mod trial;
 
 use super::{
-    AgentUpgrade, HostKubernetes, OperationHandle, OperationInput, OperationOrder, OperationOutput,
-    commands,
+    AgentUpgrade, Handover, HostKubernetes, OperationHandle, OperationInput, OperationOrder,
+    OperationOutput, commands,
+    host_config::ConfigTrial,
     journal::{OperationJournal, OperationResult},
     probation, programs, units,
 };
 use crate::{
-    config::MachineConfig,
+    config::{MachineConfig, SettingsCheck},
     images::{HostImages, distribution::DistributionSource},
 };
 use api::v1;
@@ -45,6 +47,7 @@ pub(crate) struct OperationRunner {
     images: (Arc<dyn HostImages>, Name),
     /// `None` on a host whose settings name no kubeconfig.
     kubernetes: Option<(HostKubernetes, Arc<dyn DistributionSource>)>,
+    settings_check: Option<SettingsCheck>,
     situation: watch::Receiver<OperationInput>,
     findings: watch::Sender<OperationOutput>,
 }
@@ -81,18 +84,19 @@ impl OperationRunner {
         let (findings, found) = watch::channel(OperationOutput {
             program: programs::running(),
             problems,
-            is_on_trial: trial::is_recorded(data),
+            is_on_trial: trial::is_recorded(data) || ConfigTrial::load(data).is_some(),
             ..OperationOutput::default()
         });
         let (data, kernels) = (data.to_owned(), "/boot".into());
-        (
-            Self { config, data, kernels, images, kubernetes: None, situation, findings },
-            OperationHandle { situation: tell, findings: found },
-        )
+        let (kubernetes, settings_check) = (None, None);
+        let runner =
+            Self { config, data, kernels, images, kubernetes, settings_check, situation, findings };
+        runner.describe_configs();
+        (runner, OperationHandle { situation: tell, findings: found })
     }
 
-    /// Ends only if another program is to take over.
-    pub(crate) async fn run(mut self) -> AgentUpgrade {
+    /// Ends only if a program has to start.
+    pub(crate) async fn run(mut self) -> Handover {
         if let Some(sign) = programs::trial_sign() {
             if self.situation.wait_for(|now| now.in_contact).await.is_ok() {
                 drop(std::fs::write(sign, ""));
@@ -111,8 +115,11 @@ impl OperationRunner {
         }
     }
 
-    async fn follow_orders(&mut self) -> AgentUpgrade {
+    async fn follow_orders(&mut self) -> Handover {
         Box::pin(self.commit_or_return()).await;
+        if Box::pin(self.follow_config_trial()).await == configure::Next::Restart {
+            return Handover::Restart;
+        }
         let (mut done, mut check_at) = (None, Instant::now());
         loop {
             let is_new =
@@ -120,6 +127,7 @@ impl OperationRunner {
             let mut situation = self.situation.clone();
             let check = async {
                 sleep_until(check_at).await;
+                self.describe_configs();
                 drop(self.check().await);
             };
             let order = tokio::select! {
@@ -145,7 +153,7 @@ impl OperationRunner {
         self.findings.send_modify(|found| found.report = Some(report));
     }
 
-    async fn carry_out(&mut self, order: OperationOrder) -> Option<AgentUpgrade> {
+    async fn carry_out(&mut self, order: OperationOrder) -> Option<Handover> {
         let mut journal = OperationJournal::of(&self.data, order.id);
         if !std::mem::replace(&mut journal.has_begun, true) {
             let late = || {
@@ -171,9 +179,14 @@ impl OperationRunner {
                 Ok("it already runs this program".to_owned())
             }
             (None, HostAction::Upgrade(image)) => match self.upgrade(&mut journal, image).await {
-                Ok(handover) => return Some(handover),
+                Ok(upgrade) => return Some(Handover::Upgrade(Box::new(upgrade))),
                 Err(ending) => Err(ending),
             },
+            (None, HostAction::Configure) => {
+                let ending = Box::pin(self.configure(&mut journal)).await.transpose();
+                let Some(ending) = ending else { return Some(Handover::Restart) };
+                ending
+            }
             (
                 None,
                 HostAction::InstallKubernetes

@@ -13,7 +13,7 @@ fn start(
     root: &Path,
     action: HostAction,
     [reboot, update]: [&str; 2],
-) -> (OperationHandle, JoinSet<AgentUpgrade>) {
+) -> (OperationHandle, JoinSet<Handover>) {
     let inside = |command: &str| {
         if command.is_empty() { String::new() } else { format!("cd {}; {command}", root.display()) }
     };
@@ -33,7 +33,7 @@ fn start_with(
     root: &Path,
     action: HostAction,
     images: Arc<dyn HostImages>,
-) -> (OperationHandle, JoinSet<AgentUpgrade>) {
+) -> (OperationHandle, JoinSet<Handover>) {
     let (operator, link) =
         OperationRunner::new(config, root, (images, model::Name::new("acme").unwrap()));
     link.situation.send_modify(|now| {

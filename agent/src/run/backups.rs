@@ -100,6 +100,7 @@ impl<D: Disk> AgentLoop<D> {
         backups: Option<v1::BackupOrders>,
         restores: Vec<v1::RestoreOrder>,
     ) {
+        self.machine.gets_data |= !restores.is_empty();
         let Some(runner) = &mut self.backups else { return };
         let orders = backups.and_then(|sent| {
             let orders = sent.orders.into_iter().map(api::convert::backup::order_from_proto);

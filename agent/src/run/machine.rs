@@ -33,6 +33,11 @@ pub(super) struct MachineWork {
     is_frozen: bool,
     has_admins_program: bool,
     kubernetes: Option<v1::KubernetesOrder>,
+    config: Option<v1::HostConfigOrder>,
+    /// Whether a move or a restore was ordered.
+    pub(super) gets_data: bool,
+    /// Whether the host has ever had work, which then no longer waits for configurations. `None` until it is read.
+    is_used: Option<bool>,
     findings: OperationOutput,
     /// The report that the present session has.
     pub(super) told: Option<v1::HostRunReport>,
@@ -68,6 +73,7 @@ impl MachineWork {
         (self.is_urgent, self.is_frozen) = (orders.is_urgent, orders.is_frozen);
         self.has_admins_program = orders.has_admins_program;
         self.kubernetes.clone_from(&orders.kubernetes);
+        self.config.clone_from(&orders.config);
         self.order = orders.run.as_ref().and_then(|run| {
             Some(OperationOrder {
                 id: run.id,
@@ -117,7 +123,8 @@ impl MachineWork {
     }
 
     pub(super) fn add_facts(&self, facts: &mut Facts) {
-        let OperationOutput { updates, program, problems, kubernetes, .. } = &self.findings;
+        let OperationOutput { updates, program, problems, kubernetes, configs, .. } =
+            &self.findings;
         // Each component goes to the front.
         for part in kubernetes.iter().flat_map(InstalledKubernetes::components).rev() {
             add_component(facts, &part.kind, &part.name, &part.detail);
@@ -136,6 +143,13 @@ impl MachineWork {
         if let Some(image) = program {
             add_component(facts, "program", image, "from an upgrade");
         }
+        let Some(configs) = configs else { return };
+        for (name, stamp) in configs {
+            add_component(facts, Component::CONFIG, name, stamp);
+        }
+        let is_used = self.is_used == Some(true);
+        let state = if is_used { Component::MANAGED_IN_USE } else { Component::MANAGED_NEW };
+        add_component(facts, Component::MANAGED, state, "");
     }
 }
 
@@ -157,11 +171,8 @@ impl<D: Disk> AgentLoop<D> {
         self.machine.described.extend(named.into_iter().filter(|_| is_done));
         let situation = self.situation();
         let Some(link) = &self.machine.link else { return };
-        let findings = link.findings.borrow().clone();
         link.situation.send_if_modified(|known| std::mem::replace(known, situation) != *known);
-        if std::mem::replace(&mut self.machine.findings, findings) != self.machine.findings {
-            self.refresh_profile();
-        }
+        self.follow_findings();
         let work = &mut self.machine;
         let report = work
             .findings
@@ -187,10 +198,35 @@ impl<D: Disk> AgentLoop<D> {
         }
     }
 
+    /// Describes the host again if the operator has news, or the host has its first work.
+    pub(super) fn follow_findings(&mut self) {
+        let Some(link) = &self.machine.link else { return };
+        let findings = link.findings.borrow().clone();
+        let marker = || crate::machine::used_path(&self.config.data);
+        let was_used = self.machine.is_used.unwrap_or_else(|| marker().exists());
+        let is_used = was_used
+            || self.machine.gets_data
+            || self.log.state().jobs().next().is_some()
+            || self.tasks.orders().next().is_some();
+        if is_used
+            && !was_used
+            && let Err(error) = std::fs::write(marker(), "")
+        {
+            tracing::warn!(%error, "could not record that the host is in use");
+        }
+        self.machine.is_used = Some(is_used);
+        let has_news =
+            std::mem::replace(&mut self.machine.findings, findings) != self.machine.findings;
+        if has_news || is_used != was_used {
+            self.refresh_profile();
+        }
+    }
+
     pub(super) fn situation(&mut self) -> OperationInput {
         let mut situation = OperationInput {
             order: self.machine.order,
             kubernetes: self.machine.kubernetes.clone(),
+            config: self.machine.config.clone(),
             has_admins_program: self.machine.has_admins_program,
             in_contact: self.orders_received,
             ..OperationInput::default()
@@ -213,6 +249,8 @@ impl<D: Disk> AgentLoop<D> {
                     .is_some_and(|found| found.is_ready(self.busy.get(key).copied()))
             {
                 situation.unready.insert(key.to_string());
+            } else {
+                situation.ready.insert(key.to_string());
             }
             if order.scheduled.workload.on_disconnect == OnDisconnect::Stop
                 && let LeaseState::Alive { until_boot_ms } = self.lease.at(now)

@@ -26,6 +26,7 @@ impl<D: Disk> AgentLoop<D> {
     }
 
     pub(super) fn accept_moves(&mut self, orders: Vec<api::v1::MoveOrder>) {
+        self.machine.gets_data |= !orders.is_empty();
         if let Some(runner) = &mut self.moves {
             runner.order(orders);
         }

@@ -18,7 +18,7 @@ const OF_SYSTEM: [&str; 8] =
 /// Flags of `muster agent allow`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, docker_paths=PATH, privileged or root
+    /// host_paths=PATH, capabilities=NAME, groups=NAME, cdi_devices=NAME, docker_paths=PATH, privileged, root, or managed for configurations from the control plane
     #[arg(required = true, value_name = "PERMISSION")]
     grants: Vec<Grant>,
     /// Settings file of the agent
@@ -94,7 +94,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Creates a missing folder, as Docker would. The agent does not: to it, that may be a disk which is not mounted yet.
-fn provide(grant: &Grant) -> Option<String> {
+pub(super) fn provide(grant: &Grant) -> Option<String> {
     let Grant::HostPath(text) = grant else { return None };
     let path = Some(Path::new(text)).filter(|path| !path.exists())?;
     let is_folder =
@@ -115,6 +115,7 @@ fn has(text: &str, grant: &Grant) -> bool {
     let is_included = match grant {
         Grant::DockerPath(path) => own.docker_paths.contains(path),
         Grant::Root => config.executables.allow_root,
+        Grant::Managed => config.machine.managed,
         _ => AgentCapabilities { paths, privileges, ..AgentCapabilities::default() }.has(grant),
     };
     is_included && config.validate().is_ok() && own.host_paths.len() <= HOST_PATHS_MAX
@@ -127,7 +128,9 @@ fn with_grants(mut text: String, grants: &[Grant]) -> Result<(String, Vec<Grant>
         if has(&text, grant) {
             continue;
         }
-        text = inserted(&text, grant).filter(|text| has(text, grant)).ok_or_else(|| {
+        // A section that has only tables of its own, such as [host.kubernetes], has no line to add to.
+        let mut texts = [inserted(&text, grant), appended(&text, grant)].into_iter().flatten();
+        text = texts.find(|text| has(text, grant)).ok_or_else(|| {
             let section = Grant::section(grant.parts().0);
             format!(
                 "{grant} cannot be added, because its list is full or [{section}] is not a section"
@@ -138,13 +141,16 @@ fn with_grants(mut text: String, grants: &[Grant]) -> Result<(String, Vec<Grant>
     Ok((text, added))
 }
 
+fn appended(text: &str, grant: &Grant) -> Option<String> {
+    let (key, value) = Grant::settings([grant]).pop_first()?;
+    Some(format!("{text}\n[{}]\n{key} = {value}\n", Grant::section(key)))
+}
+
 fn inserted(text: &str, grant: &Grant) -> Option<String> {
     let (key, value) = Grant::settings([grant]).pop_first()?;
     let all = DeTable::parse(text).ok()?.into_inner();
     let wanted = Grant::section(key);
-    let Some((name, section)) = all.iter().find(|(name, _)| name.get_ref() == wanted) else {
-        return Some(format!("{text}\n[{wanted}]\n{key} = {value}\n"));
-    };
+    let (name, section) = all.iter().find(|(name, _)| name.get_ref() == wanted)?;
     let mut settings = section.get_ref().as_table()?.iter();
     let mut text = text.to_owned();
     match settings.find(|(name, _)| name.get_ref() == key).map(|(_, present)| present) {
@@ -184,6 +190,9 @@ mod tests {
         assert!(add("", "docker_paths=/opt/").unwrap().ends_with("docker_paths = [\"/opt\"]\n"));
         assert!(add(after, "root").unwrap().ends_with("\n[executables]\nallow_root = true\n"));
         let shipped = include_str!("../../../packaging/agent.toml");
+        for text in ["", "[host]", "[host.kubernetes]\nready_ms = 1\n", shipped] {
+            assert!(add(text, "managed").unwrap().contains("\nmanaged = true\n"), "{text}");
+        }
         for text in ["", "[containers]", "containers.groups = ['1']", shipped] {
             let after = add(text, "groups=2 groups=3").unwrap();
             assert!(after.contains("\"2\", \"3\"]"), "{after}");

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 pub(crate) struct AgentSettings {
     /// Resources for jobs. The flags `--cpu-millis` and `--memory-bytes` set the same values.
     capacity: Capacity,
-    /// How jobs are reached.
+    /// How jobs are reached, and the proxy.
     network: NetworkConfig,
     /// Limits on what containers may use.
     containers: ContainersConfig,
@@ -80,6 +80,22 @@ impl AgentSettings {
         Ok(settings)
     }
 
+    /// Like [`Self::load`], above the settings of the host's configurations. Invalid ones of those are left out.
+    pub(crate) fn load_managed(
+        file: Option<&Path>,
+        env: Vec<(String, String)>,
+        flags: Vec<(String, String)>,
+        managed: &agent::machine::ManagedSettings,
+    ) -> Result<Self, ConfigError> {
+        let sources = super::managed::LocalSources { file: file.map(Path::to_owned), env, flags };
+        Ok(sources.layered(managed)?.settings)
+    }
+
+    /// Whether the host consents to configurations.
+    pub(crate) fn is_managed(&self) -> bool {
+        self.host.managed
+    }
+
     /// Returns the configuration of an agent with this data folder. Every field is listed here, so
     /// that a new field needs a setting.
     pub(crate) fn into_config(self, data: PathBuf, servers: Vec<String>) -> AgentConfig {
@@ -107,6 +123,7 @@ impl AgentSettings {
             guards: self.guards,
             data_gc: self.data_gc,
             contact: Default::default(),
+            managed: Default::default(),
         }
     }
 }

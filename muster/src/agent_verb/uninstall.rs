@@ -58,7 +58,9 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
     }
     let _lock = folder.lock()?;
     let stopped = folder.stop_jobs()?;
-    let mut kept = Vec::new();
+    let configured = agent::machine::configured_files(folder.0);
+    let files = configured.iter().filter_map(|path| path.to_str());
+    let mut kept = Vec::from_iter(files.map(|path| (path, "a configuration wrote it".to_owned())));
     kept.extend(folder.remove(arguments.volumes)?.map(|why| (DATA, why)));
     SETTINGS.into_iter().chain([JOBS_UNIT, LINK, UNIT]).try_for_each(remove)?;
     // It stays if it has other files.

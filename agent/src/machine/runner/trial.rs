@@ -8,6 +8,7 @@ use crate::{
     host_files::{Unusable, blocking, load},
     machine::{
         OperationInput,
+        host_config::ConfigTrial,
         journal::{self, OperationJournal, OperationResult},
     },
 };
@@ -92,7 +93,8 @@ impl OperationRunner {
                 found.problems.extend(problem.map(|text| (NOT_COMMITTED, text)))
             });
         }
-        self.findings.send_modify(|found| found.is_on_trial = false);
+        let is_on_trial = ConfigTrial::load(&self.data).is_some();
+        self.findings.send_modify(|found| found.is_on_trial = is_on_trial);
     }
 
     async fn judge_boot(&self) -> Result<(), String> {
@@ -134,23 +136,36 @@ impl OperationRunner {
         let used_ms = trial.began.as_ref().map_or(0, |(_, at)| boottime_ms().saturating_sub(*at));
         let left = self.reboot_time().saturating_sub(Duration::from_millis(used_ms));
         self.report(trial.run, HostRunState::Running, "rebooted; waiting for its jobs");
-        let is_well =
-            |now: &OperationInput| now.in_contact && now.unready.is_subset(&trial.unready);
+        let (unready, hold) = (trial.unready.clone(), self.reboot_time() / STEADY_PART);
+        self.steady(&move |job: &str| !unready.contains(job), left, hold).await?;
+        self.commit().await
+    }
+
+    /// Waits at most `left` until the contact and the needed jobs have held for `hold`. Returns the reason otherwise.
+    pub(super) async fn steady(
+        &self,
+        is_needed: &(dyn Fn(&str) -> bool + Sync),
+        left: Duration,
+        hold: Duration,
+    ) -> Result<(), String> {
+        let missing =
+            |now: &OperationInput| now.unready.iter().find(|job| is_needed(job.as_str())).cloned();
+        let is_well = |now: &OperationInput| now.in_contact && missing(now).is_none();
         let mut situation = self.situation.clone();
         let steady = async {
             while situation.wait_for(is_well).await.is_ok() {
                 let relapse = situation.wait_for(|now| !is_well(now));
-                if timeout(self.reboot_time() / STEADY_PART, relapse).await.is_err() {
+                if timeout(hold, relapse).await.is_err() {
                     return;
                 }
             }
             std::future::pending().await
         };
         if timeout(left, steady).await.is_ok() {
-            return self.commit().await;
+            return Ok(());
         }
         let now = self.situation.borrow();
-        Err(match now.unready.difference(&trial.unready).next() {
+        Err(match missing(&now) {
             _ if !now.in_contact => "it had no contact with the control plane".to_owned(),
             Some(job) => format!("job {job} did not come back"),
             None => "its contact or its jobs were not steady".to_owned(),

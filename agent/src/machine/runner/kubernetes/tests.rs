@@ -5,7 +5,7 @@ use crate::{
     config::{AgentConfig, HostKubernetesConfig},
     downloads::ImageError,
     images::FakeImages,
-    machine::{AgentUpgrade, OperationHandle, OperationOutput},
+    machine::{Handover, OperationHandle, OperationOutput},
 };
 use futures::{FutureExt, future::BoxFuture};
 use model::{
@@ -66,7 +66,7 @@ impl DistributionSource for Programs {
 struct Agent {
     link: OperationHandle,
     local: HostKubernetes,
-    task: JoinSet<AgentUpgrade>,
+    task: JoinSet<Handover>,
 }
 
 impl Agent {

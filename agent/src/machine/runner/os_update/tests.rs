@@ -3,7 +3,7 @@
 use crate::{
     config::MachineConfig,
     images::FakeImages,
-    machine::{AgentUpgrade, OperationHandle, OperationOrder, OperationRunner, tests::reaches},
+    machine::{Handover, OperationHandle, OperationOrder, OperationRunner, tests::reaches},
     reconcile::Idleness,
 };
 use api::v1::HostRunState::{Failed, Running, Succeeded};
@@ -17,7 +17,7 @@ const ORDER: Option<OperationOrder> =
 struct Machine {
     root: tempfile::TempDir,
     config: MachineConfig,
-    agent: JoinSet<AgentUpgrade>,
+    agent: JoinSet<Handover>,
 }
 
 impl Machine {
