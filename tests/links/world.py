@@ -64,11 +64,11 @@ def muster(*words, **options):
     return finish(begin(*words, **options)).decode()
 
 
-def start_node(number, address, settings=""):
+def start_node(number, address, settings="", program=MUSTER):
     """Node 1 founds the control plane, with the tenant `acme`."""
     Path(f"n{number}.toml").write_text(settings)
     shell(f"ip address add {address}/32 dev lo")
-    serve = [MUSTER, "serve", "--data", os.path.abspath(f"n{number}"), "--config", f"n{number}.toml"]
+    serve = [program, "serve", "--data", os.path.abspath(f"n{number}"), "--config", f"n{number}.toml"]
     serve += ["--client-addr", f"{address}:7400", "--peer-addr", f"{address}:7401"]
     if number == 1:
         background("n1", [*serve, "--bootstrap"])

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the disk, kernel and initrd of an x86-64 Debian 12 in FOLDER. It needs root, mmdebstrap, e2fsprogs, kmod and cpio.
-# The same system with two slots goes into FOLDER/slots.
+# The same system with two slots goes into FOLDER/slots, and one with cloud-init into FOLDER/cloud.
 set -euo pipefail
 out=$(realpath -m "${1:?usage: build.sh FOLDER}") here=$(dirname "$(realpath "$0")")
 work=$(mktemp -d)
@@ -29,4 +29,5 @@ mv root/boot/vmlinuz-* kernel
 mke2fs -q -t ext4 -E lazy_itable_init=0 -d root disk 4G >/dev/null
 mkdir -p "$out"
 "$here/build-slots.sh" "$out/slots"
+"$here/build-cloud.sh" "$out/cloud"
 mv kernel initrd.cpio disk "$out"

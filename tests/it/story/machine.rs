@@ -198,3 +198,13 @@ fn a_host_keeps_its_rows_without_a_repair() {
     site.power_cut();
     site.full_disk();
 }
+
+#[test]
+fn a_shipped_machine_is_configured_and_replaced_without_a_login() {
+    let folder = env::var_os("MUSTER_MACHINE").map(PathBuf::from).unwrap_or_default();
+    let has_disk = folder.join("cloud/disk").is_file();
+    if prerequisites::require(has_disk, "run tests/run --install --long") {
+        let programs = ["qemu-system-x86_64", "busybox", "skopeo", "rclone", "nft", "strip"];
+        super::links::run("shipped machine", "shipped.py", &programs);
+    }
+}
