@@ -111,8 +111,7 @@ def boot(serial, mac):
         f"{serial} shows its code", 600, lambda: re.search(r"muster: host (\S+) waits for approval, with the code ([0-9a-f-]{14})", machine.screen())
     )
     name, code = waiting.groups()
-    shown = muster("get", "hosts") + begin_and_read("status")
-    assert serial in shown and code in shown, f"{serial} and {code} are not in: {shown}"
+    until(f"the list of hosts has {serial} and {code}", 30, lambda: re.search(f"{name} .*{code}.*{serial}", muster("get", "hosts")))
     assert not is_in_contact(name)
     done(f"a fresh disk boots, and waits as {name} with its serial number and code")
     return machine, name, code
