@@ -100,6 +100,7 @@ export type Methods = {
   "Images/List": { request: ListRequest; response: ListImagesResponse };
   "Images/ListPushed": { request: ListPushedRequest; response: PushedImages };
   "Images/Prune": { request: PruneRequest; response: PruneResponse };
+  "Infrastructure/Allow": { request: AllowRequest; response: AllowResponse };
   "Infrastructure/GetTree": { request: PlaceTreeRequest; response: PlaceTree };
   "Infrastructure/ListDistributions": { request: ListDistributionsRequest; response: Distributions };
   "Infrastructure/RetryOperation": { request: RetryOperationRequest; response: Outcome };
@@ -248,6 +249,24 @@ export type AlertIncident = {
 };
 
 export type AlertState = "firing" | "pending" | "silenced" | "resolved";
+
+export type AllowRequest = {
+  tenant: string;
+  allow: string[];
+  hosts: string[];
+  selector: { [key: string]: string };
+  deployment: string;
+  all: boolean;
+  validate_only: boolean;
+  request_id: string;
+};
+
+export type AllowResponse = {
+  config: string;
+  operation: string;
+  hosts: number;
+  locked_hosts: string[];
+};
 
 export type ApiToken = {
   name: string;
@@ -1543,7 +1562,21 @@ export type Host = {
   moves: HostMove[];
 };
 
-export type HostAction = "reboot" | "update" | "upgrade" | "install_kubernetes" | "upgrade_kubernetes" | "remove_kubernetes";
+export type HostAction = "reboot" | "update" | "upgrade" | "install_kubernetes" | "upgrade_kubernetes" | "remove_kubernetes" | "configure";
+
+export type HostConfigSpec = {
+  hosts: string[];
+  selector: { [key: string]: string };
+  all: boolean;
+  allow: string[];
+  settings: { [key: string]: string };
+  files: { [key: string]: HostFile };
+  reload: string;
+  reboot: boolean;
+  parallel: number;
+  soak: string;
+  now: boolean;
+};
 
 export type HostDraft = {
   resource: string;
@@ -1552,6 +1585,12 @@ export type HostDraft = {
   if_revision?: number;
   site?: string;
   zone?: string;
+};
+
+export type HostFile = {
+  text: string;
+  mode: string;
+  owner: string;
 };
 
 export type HostMove = {
@@ -2305,6 +2344,11 @@ export type Migration = {
   idempotent: boolean;
 };
 
+export type MissingPermissions = {
+  allow: string[];
+  caution: string;
+};
+
 export type MountedPath = {
   is_folder: boolean;
   size_bytes: number;
@@ -2438,6 +2482,7 @@ export type ObjectSpec = {
   log_sink?: LogSinkSpec;
   git_source?: GitSourceSpec;
   backup_policy?: BackupPolicySpec;
+  host_config?: HostConfigSpec;
 };
 
 export type OnDisconnect = "keep_running" | "stop" | "replace";
@@ -2747,6 +2792,7 @@ export type Problem = {
   examples: FleetRow[];
   rollback_to?: number;
   shown_text?: string;
+  missing?: MissingPermissions;
 };
 
 export type Process = {

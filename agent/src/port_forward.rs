@@ -126,7 +126,7 @@ impl PortForwarder {
         }
         let message =
             format!("the host's setting forward.allow does not allow {}", name_of(target));
-        let remedy = "on the host, add its IP address and port to forward.allow and restart the agent; \
+        let remedy = "add its IP address and port to forward.allow, with a HostConfig or on the host; \
             a loopback or link-local address needs an entry of its own";
         let (class, code) = (Class::PermissionDenied, reason::FORWARD_NOT_ALLOWED.to_owned());
         Err(Rejection { class, code, ..failed(message, remedy).at("address") })

@@ -147,6 +147,7 @@ impl ResourceKind {
             Self::RoleBinding => "roleBinding",
             Self::Provider => "identityProvider",
             Self::Simple("logsink") => "logSink",
+            Self::Simple("hostconfig") => "hostConfig",
             Self::Simple("gitsource") => "gitSource",
             Self::Simple("backuppolicy") => "backupPolicy",
             _ => self.word(),

@@ -277,6 +277,26 @@ pub(crate) const SIMPLE_KINDS: &[SimpleKind] = &[
             }),
         ],
     },
+    SimpleKind {
+        words: &["hostconfig", "hostconfigs", "host-config", "host-configs"],
+        columns: &[
+            NAME,
+            column("HOSTS", |config| {
+                let spec = &config["spec"];
+                let parts = [words(&spec["hosts"]), pairs(&spec["selector"])];
+                let parts = Vec::from_iter(
+                    parts.into_iter().filter(|part| part != "-" && !part.is_empty()),
+                );
+                if parts.is_empty() { "all".to_owned() } else { parts.join(",") }
+            }),
+            column("ALLOW", |config| words(&config["spec"]["allow"])),
+            column("FILES", |config| {
+                config["spec"]["files"].as_object().map_or(0, serde_json::Map::len).to_string()
+            }),
+            column("OPERATION", |config| format!("config-{}", word(&config["meta"]["name"]))),
+            AGE,
+        ],
+    },
 ];
 
 const LABELS: Column = column("LABELS", |resource| pairs(&resource["meta"]["labels"]));

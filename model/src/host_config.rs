@@ -232,17 +232,17 @@ impl State {
         config: &Name,
         host: &Host,
     ) -> Option<ConfigStanding> {
-        let view = ConfigView::of_config(self, tenant, config).filter(|_| host.is_in_service())?;
-        if !view.concerns(host) {
-            return None;
-        }
-        Some(if host.is_locked() {
-            ConfigStanding::Locked
-        } else if !view.is_due(host) {
-            ConfigStanding::Configured
-        } else {
-            view.obstacle(host).map_or(ConfigStanding::Due, ConfigStanding::Blocked)
-        })
+        ConfigView::of_config(self, tenant, config)?.standing(host)
+    }
+
+    /// [`Self::config_standing`] for all hosts that have one. It reads the texts of the configuration only once.
+    pub fn config_standings<'a>(
+        &'a self,
+        tenant: &'a Name,
+        config: &Name,
+    ) -> Vec<(&'a Host, ConfigStanding)> {
+        let Some(view) = ConfigView::of_config(self, tenant, config) else { return Vec::new() };
+        self.hosts_of_tenant(tenant).filter_map(|host| Some((host, view.standing(host)?))).collect()
     }
 
     /// The permissions of all configurations that select a host, whether or not they have arrived. A locked host gets none.

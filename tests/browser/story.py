@@ -278,7 +278,13 @@ def maintain(tab):
     tab.confirm("Create")
     tab.sees("from 02:00 UTC")
     tab.check("window")
+    config = "{apiVersion: muster/v1, kind: HostConfig, metadata: {name: scanners}, spec: {selector: {ring: none}, allow: [groups=dialout]}}"
+    acme("apply", "-f", "-", text=config)
     tab.open("acme/operations")
+    tab.sees("groups=dialout")
+    expect(tab.page.get_by_role("link", name="scanners", exact=True)).to_have_attribute("href", re.compile("operations/config-scanners$"))
+    tab.press("Delete configuration scanners")
+    tab.confirm("Delete")
     tab.press("Start an operation")
     tab.fill("Host names", "till-1")
     tab.sees("kind: Operation")

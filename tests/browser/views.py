@@ -113,10 +113,17 @@ def check_trouble(tab):
     expect(tab.page.locator("tbody tr").first).to_contain_text(re.compile(r"0\.9not 1\.012Last failure: OOM, \d+ s ago"))
 
     problem = {"id": "jobs/shop", "health": "degraded", "title": "shop keeps crashing", "deployment": "shop", "shared": [], "examples": []}
-    extend("Fleet/GetRollout", lambda found: found["problems"].append({**problem, "rollback_to": 2}))
+    missing = {"allow": ["groups=dialout"], "caution": "Caution: any deployment can take over the host."}
+    extend("Fleet/GetRollout", lambda found: found["problems"].append({**problem, "rollback_to": 2, "missing": missing}))
     tab.open("acme/deployments/shop")
     tab.press("Roll back shop")
     tab.sees("muster -t acme rollback shop --to=2")
+    tab.press("Close")
+    tab.press("Allow…")
+    tab.sees("muster -t acme host allow groups=dialout --deployment shop")
+    tab.sees(missing["caution"])
+    tab.press("Allow", exact=True)
+    expect(tab.page.locator("dialog [role=alert]")).to_contain_text("selected hosts are locked")
     tab.press("Close")
 
     incident = {"state": "firing", "severity": "critical", "since": now, "cases": 1}

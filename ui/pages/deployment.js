@@ -15,6 +15,7 @@ import { author, clock, count, defused, duration, number, sentence, sourceOf, sp
 import { fileChangesButton, more, pause, promote, retry, rollBack, rollBackButton } from "./deployment-actions.js";
 import { pin, pinsView } from "./deployment-pins.js";
 import { managedNotice } from "./git/managed.js";
+import { allowButton } from "./infrastructure.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
 import { siteValues } from "./site-values.js";
 
@@ -346,6 +347,7 @@ function failure(found, problem, log) {
         "div.row.end",
         null,
         h("a.button.small", { href: link(`deployments/${found.meta.name}`, { tab: "logs" }) }, "All logs"),
+        allowButton(problem),
         rollBackButton(problem),
         problem.reason &&
           problem.examples.some((row) => row.state !== "running") &&

@@ -49,7 +49,9 @@ function approve({ meta: { name, annotations }, status }) {
     text: `${isNoted ? `It ${status.text}. Compare the code with the one that the machine shows. ` : ""}The machine joins on its next attempt.`,
     fields: () =>
       isNoted && [
-        field("Host name", values, "as_host", { note: "A new name, or a registered host. If empty, the machine becomes the host with its serial number, or keeps its name." }),
+        field("Host name", values, "as_host", {
+          note: "A new name, or a registered host. If empty, the machine becomes the host with its serial number, or keeps its name.",
+        }),
         field("Site", values, "site"),
       ],
     change() {

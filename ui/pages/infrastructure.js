@@ -1,18 +1,18 @@
 // The tree of regions and sites, maintenance windows, and operations on hosts.
 
-import { call, hex } from "../api.js";
+import { call, hex, requestId } from "../api.js";
 import { app, asked, definePage, here, link, resource } from "../app.js";
 import { h } from "../dom.js";
-import { action, card, empty, HEALTH, head, icon, labels, state, table } from "../parts/basics.js";
+import { action, card, command, empty, HEALTH, head, icon, labels, mark, state, table } from "../parts/basics.js";
 import { field, tick } from "../parts/fields.js";
 import { tagOf } from "../parts/image.js";
 import { filterField } from "../parts/list.js";
 import { getObject, listObjects } from "../parts/objects.js";
-import { create, propose, step } from "../parts/plan.js";
+import { create, perform, propose, step } from "../parts/plan.js";
 import { parseSelector } from "../parts/selector.js";
 import { countsText } from "../parts/targets.js";
 import { siteLink, World } from "../parts/world.js";
-import { age, applying, labelsOf, list, muster, number, pairs, yaml } from "../text.js";
+import { age, applying, count, labelsOf, list, muster, number, pairs, some, yaml } from "../text.js";
 import { deleteButton } from "./registry.js";
 import { creating, searchable } from "./tasks.js";
 
@@ -22,6 +22,7 @@ import { creating, searchable } from "./tasks.js";
 
 /** A change of these resources needs the role of this method. */
 const METHOD = "Hosts/Apply";
+const ALLOW = "Infrastructure/Allow";
 const PLACES = /** @type {const} */ (["region", "site", "cluster", "host"]);
 
 /** @type {Record<string, string>} */
@@ -217,7 +218,7 @@ export function operate(hosts = "", first = "reboot") {
     title: "Start an operation",
     label: "Start",
     method: METHOD,
-    text: "One host goes first, and a failure stops the others. Each host has to allow it in its agent's settings.",
+    text: "One host goes first, and a failure stops the others. Each host has to allow it; a host that does not names the command.",
     next: () => link(`operations/${name()}`),
     fields: () => [
       field("Action", values, "action", { choices: ACTIONS }),
@@ -256,9 +257,13 @@ export function removeKubernetes(host, installation) {
   });
 }
 
+/** @param {Pick<v1.OperationSpec, "hosts" | "selector">} spec */
+const selectionText = ({ hosts, selector }) => [...hosts.slice(0, 5), ...(hosts.length > 5 ? ["others"] : []), ...pairs(selector)].join(", ") || "all hosts";
+
 /** @param {v1.OperationSpec} spec */
 function operationText({ action: own, hosts, selector, repeat, version }) {
-  const where = [...hosts.slice(0, 5), ...(hosts.length > 5 ? ["others"] : []), ...pairs(selector)].join(", ") || "all hosts";
+  const where = selectionText({ hosts, selector });
+  if (own === "configure") return `configuration of ${where}`;
   if (own?.endsWith("_kubernetes")) return [own.replace("_k", " K"), own.startsWith("upgrade") && "to", version, "on", where].filter(Boolean).join(" ");
   return `${repeat ? "repeated " : ""}${own} of ${where}`;
 }
@@ -269,17 +274,62 @@ const OPERATION_COLUMNS = [
   ["State", (row) => runState(row.operation.state)],
   ["Work", ({ spec }) => operationText(spec.operation), "text"],
   ["Hosts", (row) => countsText(row.operation), "text"],
-  ["Actions", ({ meta }) => deleteButton("operation", "Objects/Delete", meta), "right"],
+  ["Actions", ({ meta, spec }) => spec.operation.action !== "configure" && deleteButton("operation", "Objects/Delete", meta), "right"],
 ];
+
+/** @type {Column<Objects["hostconfigs"]>[]} */
+const CONFIG_COLUMNS = [
+  ["Configuration", ({ meta }) => h("a", { href: link(`operations/config-${meta.name}`) }, h("b", null, meta.name))],
+  ["Hosts", ({ spec }) => selectionText(spec.host_config), "text"],
+  [
+    "Gives",
+    ({ spec: { host_config: config } }) =>
+      [...config.allow, ...Object.keys(config.settings), ...Object.keys(config.files)].map((text) => h("div", null, h("code", null, text))),
+    "text roomy",
+  ],
+  ["Actions", ({ meta }) => deleteButton("configuration", "Objects/Delete", meta, { words: ["delete", "hostconfig", meta.name], needs: ALLOW }), "right"],
+];
+
+/** The button of a problem whose jobs wait for permissions. @param {v1.Problem} problem */
+export function allowButton({ missing, deployment }) {
+  if (!missing) return null;
+  const ask = () =>
+    perform({
+      title: `Allow what ${deployment} needs`,
+      label: "Allow",
+      fields: () => [
+        h("p", null, "The hosts of its clusters give these permissions to all deployments."),
+        missing.caution && h("p.alert", null, mark("warn"), missing.caution),
+        command(muster("host", "allow", ...missing.allow, "--deployment", deployment)),
+      ],
+      async run() {
+        const answer = await call(ALLOW, { tenant: app.tenant, allow: missing.allow, deployment, request_id: requestId() });
+        const name = answer.operation.split("/").at(-1);
+        return [
+          name
+            ? h("p", null, "Operation ", h("a", { href: link(`operations/${name}`) }, name), ` configures ${count(answer.hosts, "host")}.`)
+            : h("p", null, "No host lacks these permissions."),
+          answer.locked_hosts.length > 0 && h("p.warn", null, `Locked, and left out: ${some(answer.locked_hosts, answer.locked_hosts.length)}.`),
+        ];
+      },
+    });
+  return action("Allow…", ALLOW, ask, { class: "small" });
+}
 
 export function operations() {
   const button = () => action([icon("plus"), "Start an operation"], METHOD, () => operate(), { class: "primary" });
   return definePage({
     crumbs: [["Operations"]],
-    load: () => listObjects("operations"),
-    view: (rows) => [
-      head("Operations", { text: "Reboots, updates of the operating system, upgrades of agents, and Kubernetes on hosts.", actions: button() }),
+    load: () => Promise.all([listObjects("operations"), listObjects("hostconfigs")]),
+    view: ([rows, configs]) => [
+      head("Operations", { text: "Reboots, updates of the operating system, upgrades of agents, configurations, and Kubernetes on hosts.", actions: button() }),
       searchable(OPERATION_COLUMNS, rows, empty("No operations yet.")),
+      configs.length > 0 &&
+        card(
+          "Host configurations",
+          null,
+          table(CONFIG_COLUMNS, configs, (row) => row.meta.name),
+        ),
     ],
   });
 }

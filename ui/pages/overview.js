@@ -13,6 +13,7 @@ import { age, clock, count, number, sum } from "../text.js";
 import { confirmButton, RESTORED } from "./access/tokens.js";
 import { rollBackButton } from "./deployment-actions.js";
 import { addHosts } from "./hosts.js";
+import { allowButton } from "./infrastructure.js";
 
 /** @import * as v1 from "../v1.js" */
 
@@ -116,7 +117,7 @@ export function problemItem(problem) {
       !problem.id.startsWith("control/") && causesView(problem),
     ),
     h("div.since", null, since ? [h("span.num", null, age(since)), h("p", null, h("time", null, `since ${clock(since).split(",")[0]}`))] : null),
-    confirmButton(problem) || rollBackButton(problem) || (!isHere && h("a.button.small", { href }, label)),
+    confirmButton(problem) || allowButton(problem) || rollBackButton(problem) || (!isHere && h("a.button.small", { href }, label)),
   );
 }
 

@@ -16,6 +16,7 @@ const PAGES = {
   tasks: ([name]) => `tasks/${name}`,
   databases: ([name]) => `databases/${name}`,
   operations: ([name]) => `operations/${name}`,
+  hostconfigs: ([name]) => `operations/config-${name}`,
   gitsources: ([name]) => `gitsources/${name}`,
   packages: ([name, , version]) => `catalog/${name}${version ? `@${version}` : ""}`,
   products: ([name]) => `releases/${name}`,
@@ -34,7 +35,7 @@ const PAGES = {
 };
 
 /** @type {Record<string, string>} */
-const NOUNS = { backuppolicies: "backup policy", gitsources: "Git source", logsinks: "log sink" };
+const NOUNS = { backuppolicies: "backup policy", gitsources: "Git source", hostconfigs: "host configuration", logsinks: "log sink" };
 
 /**
  * The kind and the name of a resource. Any other text stays as it is: a denied call may have named anything.

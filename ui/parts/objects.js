@@ -16,6 +16,7 @@ import { app, resource } from "../app.js";
  * @property {ObjectWith<"backup_policy">} backuppolicies
  * @property {ObjectWith<"database", "status">} databases
  * @property {ObjectWith<"git_source">} gitsources
+ * @property {ObjectWith<"host_config">} hostconfigs
  * @property {ObjectWith<"log_sink">} logsinks
  * @property {ObjectWith<"notifier">} notifiers
  * @property {ObjectWith<"operation", "operation">} operations

@@ -48,9 +48,9 @@ fn allow(paths: &[String]) -> String {
             format!("'docker_paths={}'", path.replace('\'', r"'\''"))
         }
     });
+    let words = Vec::from_iter(words).join(" ");
     format!(
-        "on the host, run `muster agent allow {}`, and restart the agent",
-        Vec::from_iter(words).join(" ")
+        "run `muster host allow {words} --host HOST`; on a locked host, run `muster agent allow {words}`, and restart the agent"
     )
 }
 

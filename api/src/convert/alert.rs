@@ -162,6 +162,7 @@ pub fn problem_of(content: &AlertContent) -> v1::Problem {
     v1::Problem {
         id: String::new(),
         rollback_to: None,
+        missing: None,
         health,
         title: content.title,
         shown_text: crate::wording::shown(&content.text),

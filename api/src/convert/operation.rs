@@ -1,5 +1,7 @@
 //! Converts operations on hosts, and computes their status.
 
+mod host_config;
+
 use super::{
     field::{self, FieldResult},
     infrastructure::{duration_ms, duration_text},
@@ -174,6 +176,7 @@ pub(super) fn status(
                 HostRunState::Waiting => state
                     .obstacle_of_run(tenant, operation, host, &maintenance)
                     .unwrap_or_else(|| "waiting for its turn".to_owned()),
+                HostRunState::Skipped => host_config::skip_text(operation, host, &run.text),
                 _ if run.watched().is_some() => state.watch_text((tenant, host), run),
                 _ => run.text.clone(),
             };
@@ -196,7 +199,7 @@ pub(super) fn status(
         Some(HostRunState::Skipped) | None => "INCOMPLETE",
     };
     let mut waiting = state.runs_in(tenant, row.meta.uid, HostRunState::Waiting);
-    v1::OperationStatus {
+    let of_runs = v1::OperationStatus {
         done: matches!(word, "WAITING" | "SUCCEEDED")
             && has(HostRunState::Succeeded)
             && !has(HostRunState::Skipped)
@@ -206,5 +209,15 @@ pub(super) fn status(
         counts: counts.iter().map(|(state, count)| (state.as_str().to_owned(), *count)).collect(),
         text,
         runs,
+    };
+    match &operation.config.0 {
+        Some(rollout)
+            if rollout.current.is_some()
+                && !has(HostRunState::Failed)
+                && !has(HostRunState::Running) =>
+        {
+            host_config::status(state, tenant, &rollout.name, of_runs)
+        }
+        _ => of_runs,
     }
 }

@@ -225,7 +225,9 @@ async fn export(
         let found = read_as(session, kind, &name, filter.consistency).await?;
         return session.printer.document(&written(&found));
     }
-    let all = rows(session, kind, filter).await?;
+    let mut all = rows(session, kind, filter).await?;
+    // A host configuration makes its operation itself.
+    all.retain(|row| row["spec"]["action"] != "configure");
     all.iter().try_for_each(|row| session.printer.next(&written(row)))
 }
 

@@ -1,6 +1,7 @@
 //! `muster host`, `muster cordon` and `muster uncordon`: edge machines.
 
 mod add;
+mod allow;
 mod approve;
 mod import;
 pub(super) mod operation;
@@ -66,6 +67,8 @@ pub enum Verb {
     Add(add::Arguments),
     /// Approve machines that wait to join, or that are back with an expired certificate
     Approve(approve::Arguments),
+    /// Give hosts permissions for jobs, reboots or updates
+    Allow(allow::Arguments),
     /// Reboot hosts, one first and then in waves
     #[command(after_help = "Examples:\n  \
         muster host reboot till-17 --now --wait\n  \
@@ -196,6 +199,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Import(arguments) => import::run(session, &arguments).await,
         Verb::Add(arguments) => add::run(session, &arguments).await,
         Verb::Approve(arguments) => approve::run(session, arguments).await,
+        Verb::Allow(arguments) => allow::run(session, arguments).await,
         Verb::Reboot(arguments) => {
             operation::start(session, &arguments, json!({ "action": "reboot" })).await
         }

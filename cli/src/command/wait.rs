@@ -11,7 +11,7 @@ pub(super) use overwritten::failure_of_secret;
 pub(super) use poll::Poll;
 
 use crate::{
-    command::Session,
+    command::{Session, host::operation},
     failure::{Failure, exit},
     parse,
     render::{job_name, word, words},
@@ -84,6 +84,10 @@ impl WaitFlag {
             let message = "the labels are stored, but their rollout has to wait".to_owned();
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, "see the warning"));
         }
+        // Jobs may wait for the permissions of a configuration.
+        let resources =
+            Vec::from_iter(answer.outcomes.iter().map(|outcome| outcome.resource.as_str()));
+        Box::pin(operation::wait_for_configs(session, &resources, self)).await?;
         let (named, others): (Vec<_>, Vec<_>) =
             answer.outcomes.iter().partition(|own| own.resource.contains("/deployments/"));
         let affected = match &answer.affected {

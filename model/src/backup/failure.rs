@@ -114,7 +114,7 @@ impl BackupCause {
             Self::NoRestic => "install restic 0.14 or later on the host, and ssh for SFTP",
             Self::Secret => "set the secrets that the policy names with `muster secret set`",
             Self::NotAllowed => {
-                "run `muster agent allow host_paths=FOLDER` on the host, and restart its agent"
+                "run `muster host allow host_paths=FOLDER --host HOST`, or `muster agent allow` on a locked host"
             }
             Self::Unreachable => "check the repository's address, and the site's link to it",
             Self::Untrusted => {

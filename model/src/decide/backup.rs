@@ -278,7 +278,9 @@ impl Decision<'_> {
                 "restore it or accept its loss first; see `muster status`",
             )
         } else if let Some(reason) = self.state.backup_obstacle(&target) {
-            (reason.as_str().to_owned(), reason.remedy())
+            let is_old = self.is_before(18) && reason == BackupCause::NotAllowed;
+            let remedy = if is_old { crate::replay::v17::ALLOW_FOLDER } else { reason.remedy() };
+            (reason.as_str().to_owned(), remedy)
         } else {
             return Ok(());
         };

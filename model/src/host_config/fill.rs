@@ -104,8 +104,8 @@ pub(super) fn label_value<'a>(
 
 /// Makes the stamps of one version. The values of secrets stay out, because viewers read stamps.
 pub(super) struct Stamper<'a> {
-    revision: Revision,
-    placeholders: BTreeSet<Piece<'a>>,
+    pub(super) revision: Revision,
+    pub(super) placeholders: BTreeSet<Piece<'a>>,
 }
 
 impl<'a> Stamper<'a> {

@@ -1,11 +1,11 @@
 //! The reasons why a configuration cannot go to a host or leave it: labels, other configurations, and jobs.
 
 use super::{
-    ConfigContent, ConfigView, HostConfig,
+    ConfigContent, ConfigVersion, ConfigView, HostConfig,
     fill::{Piece, label_value},
     grants,
 };
-use crate::{Grant, Host, Name, ObjectKind, State};
+use crate::{Grant, Host, Name, ObjectKind, ObjectSpec, State};
 use std::collections::BTreeSet;
 
 impl ConfigContent {
@@ -60,19 +60,25 @@ impl ConfigView<'_> {
     /// The reason why a host that is due cannot begin, apart from its contact, its windows and its cluster.
     pub(crate) fn obstacle(&self, host: &Host) -> Option<String> {
         let of_content = self.version_for(host).and_then(|version| {
-            self.missing_label(host, &version.content)
+            self.missing_label(host, version)
                 .or_else(|| self.conflict(host, &version.content))
                 .or_else(|| self.earlier_owner(host))
         });
         of_content.or_else(|| self.grant_in_use(host))
     }
 
-    fn missing_label(&self, host: &Host, content: &ConfigContent) -> Option<String> {
+    fn missing_label(&self, host: &Host, version: &ConfigVersion) -> Option<String> {
         let sources = self.state.label_sources(self.tenant, host);
-        content.placeholders().into_iter().find_map(|piece| match piece {
-            Piece::Label(label) => label_value(sources, label).err(),
-            _ => None,
-        })
+        let first_missing = |placeholders: &BTreeSet<Piece<'_>>| {
+            placeholders.iter().find_map(|piece| match *piece {
+                Piece::Label(label) => label_value(sources, label).err(),
+                _ => None,
+            })
+        };
+        match self.stamper.as_ref().filter(|stamper| stamper.revision == version.revision) {
+            Some(stamper) => first_missing(&stamper.placeholders),
+            None => first_missing(&version.content.placeholders()),
+        }
     }
 
     /// The other configurations that select a host.
@@ -101,8 +107,15 @@ impl ConfigView<'_> {
     /// The wait for a configuration from which a file has moved to this one.
     fn earlier_owner(&self, host: &Host) -> Option<String> {
         let rows = self.state.objects_of(self.tenant, ObjectKind::Operation);
-        let views = rows.filter_map(|row| ConfigView::new(self.state, self.tenant, row));
-        views.filter(|other| other.rollout.name != self.rollout.name).find_map(|other| {
+        // A view parses all texts, so only those with a common path get one.
+        let rows = rows.filter(|row| {
+            let ObjectSpec::Operation(operation) = &row.spec else { return false };
+            operation.config.as_deref().is_some_and(|other| {
+                other.name != self.rollout.name && !other.paths.is_disjoint(&self.rollout.paths)
+            })
+        });
+        let mut views = rows.filter_map(|row| ConfigView::new(self.state, self.tenant, row));
+        views.find_map(|other| {
             let (name, path) = (&other.rollout.name, other.path_to_release(host, self)?);
             // Of two that would wait for each other, the first tries.
             let goes_first =
@@ -115,6 +128,9 @@ impl ConfigView<'_> {
         host.config_stamp(&self.rollout.name)?;
         let mut kept = BTreeSet::new();
         if let Some(version) = self.current_for(host) {
+            if version.content.allow.is_superset(&self.rollout.granted) {
+                return None;
+            }
             kept.extend(grants(&version.content.allow));
         }
         // A permission that moves to another configuration has to arrive before it leaves.

@@ -1,6 +1,6 @@
 //! The next steps of a configuration's operation: the hosts that need a run, and those that may begin out of turn.
 
-use super::{ConfigRollout, ConfigVersion, HostConfig, fill::Stamper};
+use super::{ConfigRollout, ConfigStanding, ConfigVersion, HostConfig, fill::Stamper};
 use crate::{
     Host, HostRun, HostRunState, Maintenance, Name, Object, ObjectKind, ObjectSpec, Operation,
     State, Timestamp, Uid,
@@ -40,7 +40,7 @@ pub(crate) struct ConfigView<'a> {
     pub(crate) operation: &'a Operation,
     pub(crate) rollout: &'a ConfigRollout,
     uid: Uid,
-    stamper: Option<Stamper<'a>>,
+    pub(super) stamper: Option<Stamper<'a>>,
 }
 
 impl<'a> ConfigView<'a> {
@@ -85,6 +85,19 @@ impl<'a> ConfigView<'a> {
         let wanted =
             stamper.map(|stamper| stamper.stamp(self.state.label_sources(self.tenant, host), host));
         wanted.as_deref() != host.config_stamp(&self.rollout.name)
+    }
+
+    pub(super) fn standing(&self, host: &Host) -> Option<ConfigStanding> {
+        if !host.is_in_service() || !self.concerns(host) {
+            return None;
+        }
+        Some(if host.is_locked() {
+            ConfigStanding::Locked
+        } else if self.is_due(host) {
+            self.obstacle(host).map_or(ConfigStanding::Due, ConfigStanding::Blocked)
+        } else {
+            ConfigStanding::Configured
+        })
     }
 
     fn is_halted(&self) -> bool {

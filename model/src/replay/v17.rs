@@ -71,6 +71,10 @@ pub(crate) fn is_too_old_for(
             .is_some_and(|row| row.contact != Contact::Never && row.agent.feature_level < needed)
 }
 
+/// The remedy for a repository's folder that a host does not allow, when only its owner could change that.
+pub(crate) const ALLOW_FOLDER: &str =
+    "run `muster agent allow host_paths=FOLDER` on the host, and restart its agent";
+
 /// The remedy names a command that was hidden.
 pub(crate) fn removed_node(id: NodeId) -> Rejection {
     let message = format!("node {id} was removed from the cluster");

@@ -48,10 +48,17 @@ pub(super) struct HostFolder {
 
 impl HostFolder {
     pub(super) fn read(data: &Path) -> Self {
-        let variables = is_same_folder(data, AGENT_DATA).then(|| unit_variables(VARIABLES_FILE));
+        let mut variables =
+            is_same_folder(data, AGENT_DATA).then(|| unit_variables(VARIABLES_FILE));
         let own = variables.iter().flatten().next().cloned().unwrap_or_default();
         let file =
             Some(Path::new(SETTINGS_FILE)).filter(|file| variables.is_some() && file.exists());
+        let managed = agent::machine::managed_settings(data);
+        let pairs = own.clone().into_iter().collect();
+        let settings = AgentSettings::load_managed(file, pairs, Vec::new(), &managed).ok();
+        if let (Some(Ok(variables)), Some(settings)) = (&mut variables, &settings) {
+            prefer_proxy_settings(variables, settings);
+        }
         let paths = AgentConfig::new(data.to_owned());
         let saved: Vec<String> = files::read_json(&paths.servers_path()).unwrap_or_default();
         let named = own.get("MUSTER_SERVER").into_iter().flat_map(|list| list.split(','));
@@ -62,7 +69,7 @@ impl HostFolder {
             certificate: CertificateBundle::exists(&paths.identity())
                 .then(|| CertificateBundle::load(&paths.identity())),
             servers: named.map(str::to_owned).chain(saved).collect(),
-            settings: AgentSettings::load(file, own, []).ok(),
+            settings,
             process: processes::lock_holder(&data.join("lock")),
             jobs: jobs(data),
             bypasses: agent::drivers::helm::mirror_bypasses(data),
@@ -96,6 +103,17 @@ impl HostFolder {
         }
         // If it fails, the checks go on with the variables of the shell.
         drop(again.exec());
+    }
+}
+
+/// The agent prefers its settings to its variables, so the checks have to take the same way.
+fn prefer_proxy_settings(variables: &mut BTreeMap<String, String>, settings: &AgentSettings) {
+    let network = settings.clone().into_config(PathBuf::new(), Vec::new()).network;
+    for (name, value) in [("HTTPS_PROXY", network.proxy), ("NO_PROXY", network.no_proxy)] {
+        if !value.is_empty() {
+            variables.remove(&name.to_lowercase());
+            variables.insert(name.to_owned(), value);
+        }
     }
 }
 
@@ -225,6 +243,9 @@ fn check_settings(section: &mut Section, host: &HostFolder) {
     }
     let AgentConfig { network, machine, .. } =
         settings.clone().into_config(PathBuf::new(), Vec::new());
+    if host.variables.is_some() {
+        check_configuration(section, &host.data, machine.managed);
+    }
     if !machine.kubernetes.install_command.is_empty() {
         section.ok("kubernetes", "this host allows Kubernetes, and so root for the pods of charts");
     }
@@ -243,6 +264,22 @@ fn check_settings(section: &mut Section, host: &HostFolder) {
         ),
         [_, _] => section.ok("ports", &format!("{ports} are not used for outgoing connections")),
         _ => section.skipped("ports", "the kernel's range of ports cannot be read", "mount /proc"),
+    }
+}
+
+fn check_configuration(section: &mut Section, data: &Path, is_managed: bool) {
+    let edited = agent::machine::edited_files(data);
+    let paths = Vec::from_iter(edited.iter().map(|path| path.display().to_string())).join(", ");
+    if !is_managed {
+        section.ok("configuration", "this host is locked: only its own settings count");
+    } else if edited.is_empty() {
+        section.ok("configuration", "the control plane may configure this host");
+    } else {
+        section.warning(
+            "configuration",
+            &format!("configured files were edited on this host: {paths}"),
+            "put their text into the HostConfig, or take them out of it",
+        );
     }
 }
 

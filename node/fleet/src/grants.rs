@@ -15,6 +15,11 @@ const WARNINGS_MAX: usize = 5;
 /// Most hosts that a warning names.
 const HOSTS_SHOWN: usize = 3;
 
+/// Most clusters from which a problem takes the missing permissions.
+const CLUSTERS_READ: usize = 10;
+const CAUTION: &str =
+    "with this, any deployment can take over the host, even if this one only reads.";
+
 type Grants = BTreeSet<Grant>;
 
 /// The warnings in the state after these commands. Only the clusters of their deployments are read.
@@ -45,15 +50,20 @@ fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
     }
     let (mut by_host, mut has_hosts) = (BTreeMap::new(), false);
     for (at, _) in state.deployment_clusters_of(tenant, name).filter(|(_, part)| part.targeted) {
-        let members = state.cluster(tenant, &at.2).into_iter().flat_map(|row| &row.spec.members);
-        let hosts = Vec::from_iter(members.filter_map(|host| state.host(tenant, host)));
+        let hosts = hosts_in(state, tenant, &at.2);
         has_hosts |= !hosts.is_empty();
         add_cluster(state, (at, row), &hosts, &mut by_host);
     }
     needed = fewest(&needed);
     if !has_hosts && !needed.is_empty() {
-        return vec![message(&format!("the hosts of deployment {name} will need"), &needed, true)];
+        let subject = format!("the hosts of deployment {name} will need");
+        return vec![message(&subject, &needed, Remedies { new: true, ..Remedies::default() })];
     }
+    let remedies = |hosts: &[&Name], new| {
+        let is_managed = |host: &&Name| state.host(tenant, host).is_some_and(Host::is_managed);
+        let deployment = hosts.iter().any(is_managed).then_some(name);
+        Remedies { deployment, locked: !hosts.iter().all(is_managed), new }
+    };
     let mut by_grants = BTreeMap::<Grants, Vec<&Name>>::new();
     by_host
         .into_iter()
@@ -68,7 +78,7 @@ fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
         message(
             &format!("for deployment {name}, {} {verb}", named(hosts)),
             &missing,
-            missing == needed,
+            remedies(hosts, missing == needed),
         )
     });
     let others = (!rest.is_empty()).then(|| {
@@ -77,10 +87,38 @@ fn messages(state: &State, tenant: &Name, row: &Deployment) -> Vec<String> {
         message(
             &format!("for deployment {name}, {} lack some of", named(&hosts)),
             &fewest(&missing),
-            false,
+            remedies(&hosts, false),
         )
     });
     exact.chain(others).collect()
+}
+
+fn hosts_in<'a>(state: &'a State, tenant: &Name, cluster: &Name) -> Vec<&'a Host> {
+    let names = state.cluster(tenant, cluster).into_iter().flat_map(|row| &row.spec.members);
+    names.filter_map(|host| state.host(tenant, host)).collect()
+}
+
+/// The permissions that managed hosts of these clusters lack for a deployment, and the command that gives them.
+pub(crate) fn missing_on(
+    state: &State,
+    tenant: &Name,
+    row: &Deployment,
+    clusters: &BTreeSet<&Name>,
+) -> Option<(v1::MissingPermissions, String)> {
+    let (name, mut by_host) = (&row.meta.name, BTreeMap::new());
+    for cluster in clusters.iter().take(CLUSTERS_READ) {
+        let at = (tenant.clone(), name.clone(), (*cluster).clone());
+        add_cluster(state, (&at, row), &hosts_in(state, tenant, cluster), &mut by_host);
+    }
+    by_host.retain(|host, _| state.host(tenant, host).is_some_and(Host::is_managed));
+    let missing = fewest(&by_host.into_values().flatten().collect());
+    let words = shell_words(&missing).filter(|words| !words.is_empty())?;
+    let caution = missing.iter().any(gives_host).then(|| format!("Caution: {CAUTION}"));
+    let permissions = v1::MissingPermissions {
+        allow: missing.iter().map(Grant::to_string).collect(),
+        caution: caution.unwrap_or_default(),
+    };
+    Some((permissions, format!("muster host allow {words} --deployment {name}")))
 }
 
 /// Notes what keeps the applications from the hosts of one cluster.
@@ -120,10 +158,17 @@ fn add_cluster<'a>(
         }
         for host in hosts {
             for grant in missing(host) {
-                by_host.entry(&host.meta.name).or_default().insert(grant.clone());
+                if !is_on_its_way(state, &at.0, host, grant) {
+                    by_host.entry(&host.meta.name).or_default().insert(grant.clone());
+                }
             }
         }
     }
+}
+
+fn is_on_its_way(state: &State, tenant: &Name, host: &Host, grant: &Grant) -> bool {
+    host.is_managed()
+        && state.configured_grants(tenant, host).iter().any(|given| given.includes(grant))
 }
 
 /// Whether only its settings could keep a workload away. A host has no drivers until its agent is installed.
@@ -171,9 +216,26 @@ fn gives_host(grant: &Grant) -> bool {
     *grant == Grant::Root || paths.iter().chain(&capabilities).any(|risky| grant.includes(risky))
 }
 
-/// A sentence with the settings, and below it the commands that add them. `for_new` says whether a new host
-/// needs exactly these grants.
-fn message(subject: &str, grants: &Grants, for_new: bool) -> String {
+/// The grants as the words of a command; `None` if no command accepts them.
+fn shell_words(grants: &Grants) -> Option<String> {
+    let is_valid = grants.len() <= HOST_PATHS_MAX
+        && grants.iter().all(|grant| grant.to_string().parse::<Grant>().is_ok());
+    is_valid.then(|| Vec::from_iter(grants.iter().map(Grant::shell_word)).join(" "))
+}
+
+/// The commands that a warning shows.
+#[derive(Clone, Copy, Default)]
+struct Remedies<'a> {
+    /// Set if some hosts are managed.
+    deployment: Option<&'a Name>,
+    /// Whether some hosts are not.
+    locked: bool,
+    /// Whether a new host needs exactly these grants.
+    new: bool,
+}
+
+/// A sentence with the settings, and below it the commands that add them.
+fn message(subject: &str, grants: &Grants, remedies: Remedies<'_>) -> String {
     let settings = Grant::settings(grants).into_iter();
     let settings = Vec::from_iter(
         settings.map(|(key, value)| format!("{}.{key} = {value}", Grant::section(key))),
@@ -184,19 +246,18 @@ fn message(subject: &str, grants: &Grants, for_new: bool) -> String {
             "{sentence}, and perhaps more; allow folders in place of the paths below them"
         );
     }
-    if grants.iter().any(|grant| grant.to_string().parse::<Grant>().is_err()) {
-        return sentence;
-    }
-    let words = Vec::from_iter(grants.iter().map(Grant::shell_word)).join(" ");
-    let for_new =
-        for_new.then(|| format!("\n  # For a new host:\n  muster host add --allow {words}"));
-    let risk = if grants.iter().any(gives_host) {
-        "\n  # Caution: with this, any deployment can take over the host, even if this one only reads."
-    } else {
-        ""
-    };
-    format!(
-        "{sentence}{risk}\n  # As root on the host:\n  muster agent allow {words} && systemctl restart muster-agent{}",
-        for_new.unwrap_or_default()
-    )
+    let Some(words) = shell_words(grants) else { return sentence };
+    let place = if remedies.deployment.is_some() { "each locked host" } else { "the host" };
+    let parts = [
+        Some(sentence),
+        grants.iter().any(gives_host).then(|| format!("# Caution: {CAUTION}")),
+        remedies.deployment.map(|name| {
+            format!("# As an admin, once it is deployed:\n  muster host allow {words} --deployment {name}")
+        }),
+        remedies.locked.then(|| {
+            format!("# As root on {place}:\n  muster agent allow {words} && systemctl restart muster-agent")
+        }),
+        remedies.new.then(|| format!("# For a new host:\n  muster host add --allow {words}")),
+    ];
+    Vec::from_iter(parts.into_iter().flatten()).join("\n  ")
 }

@@ -3,6 +3,7 @@
 mod backups;
 mod causes;
 mod control;
+mod host_config;
 mod hosts;
 mod image_tokens;
 mod jobs;
@@ -56,6 +57,8 @@ pub(crate) struct ProblemGroup<'a> {
     of: Option<(&'a Deployment, Revision)>,
     /// The generation before the update with which it began.
     rollback_to: Option<u64>,
+    /// The permissions that its jobs wait for.
+    missing: Option<v1::MissingPermissions>,
     since: Timestamp,
     /// Whether `since` is its beginning. The state does not have that of a problem that an agent reports.
     is_dated: bool,
@@ -76,6 +79,7 @@ impl<'a> ProblemGroup<'a> {
             reason: "",
             of: None,
             rollback_to: None,
+            missing: None,
             since,
             is_dated: true,
             clusters,
@@ -164,6 +168,7 @@ impl<'a> FleetView<'a> {
             all.extend(self.of_tasks());
             all.extend(self.of_labels_of_tasks());
             all.extend(self.of_operations());
+            all.extend(self.of_host_configs());
             all.extend(self.of_routes());
             all.extend(self.of_sources());
         }
@@ -316,6 +321,7 @@ impl<'a> FleetView<'a> {
             title: found.title,
             id: found.id,
             rollback_to: found.rollback_to,
+            missing: found.missing,
         }
     }
 }

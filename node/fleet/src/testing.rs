@@ -4,8 +4,8 @@
 
 use super::FleetView;
 use model::{
-    Caller, ClusterSpec, Command, DeploymentSpec, HostProfile, JobError, Name, NodeId, Outcome,
-    Override, Phase, Report, Stamp, State, Targets, Timestamp, Value, Wave, WaveClusters,
+    Caller, ClusterSpec, Command, Component, DeploymentSpec, HostProfile, JobError, Name, NodeId,
+    Outcome, Override, Phase, Report, Stamp, State, Targets, Timestamp, Value, Wave, WaveClusters,
 };
 use node_core::testing::{
     deployment, digest, draft, host, image, name, newest_state, package, profile, spec, tenant,
@@ -162,6 +162,27 @@ impl Fleet {
         self.now = self.now.plus_ms(11_000);
         self.must(Caller::System, Command::AdvanceTime { tenant: tenant.clone() });
         self.must(Caller::System, Command::AdvanceRollout { tenant, deployment });
+    }
+
+    /// Lets the operator of [`Self::user`] configure hosts.
+    pub fn make_admin(&mut self) {
+        let scope = model::Scope::Tenant(name("acme"));
+        self.user(Command::bind_role(name("ann"), scope, model::Role::Admin));
+    }
+
+    /// Connects a host anew, as a managed one.
+    pub fn consent(&mut self, number: u8, is_new: bool) {
+        let mut profile = Box::new(HostProfile { fenced: true, ..profile() });
+        profile.drivers.insert(model::DriverKind::Container);
+        let age = if is_new { Component::MANAGED_NEW } else { Component::MANAGED_IN_USE };
+        let (kind, detail) = (Component::MANAGED.to_owned(), String::new());
+        profile.facts.components.push(Component { kind, name: age.to_owned(), detail });
+        let (tenant, host) = (name("acme"), name(&format!("h{number:02}")));
+        let (node, agent_key) = (NodeId(1), digest(number));
+        self.must(
+            Caller::Node(node),
+            Command::ConnectHost { tenant, host, node, agent_key, profile },
+        );
     }
 
     pub fn lose(&mut self, host: &str, after_ms: u64) {

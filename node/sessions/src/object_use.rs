@@ -1,4 +1,4 @@
-//! Knows which secrets, log sinks and backup policies the orders of each session depend on, so that a change wakes only those sessions.
+//! Knows which objects, such as secrets, the orders of each session depend on, so that a change wakes only those sessions.
 
 use super::Sessions;
 use consensus::Ledger;
@@ -36,7 +36,10 @@ impl Sessions {
         for change in changes {
             let Key::Object(
                 tenant,
-                kind @ (ObjectKind::Secret | ObjectKind::LogSink | ObjectKind::BackupPolicy),
+                kind @ (ObjectKind::Secret
+                | ObjectKind::LogSink
+                | ObjectKind::BackupPolicy
+                | ObjectKind::HostConfig),
                 name,
             ) = &change.key
             else {

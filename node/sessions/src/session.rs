@@ -9,6 +9,7 @@ mod begin;
 mod commands;
 mod confirm;
 mod forgotten;
+mod host_config;
 mod last_lines;
 mod lease;
 mod log_sinks;

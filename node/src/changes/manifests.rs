@@ -128,7 +128,10 @@ impl Manifests {
     }
 
     /// Moves each deployment behind those whose packages it requires. Else it would create them itself.
+    /// Host configurations come last, because they name hosts and secrets, and keep the permissions that jobs use.
     pub(super) fn put_providers_first(&mut self, state: &State) {
+        let config = Some(Kind::Simple(model::ObjectKind::HostConfig));
+        self.entries.sort_by_key(|entry| entry.document.kind() == config);
         let mut requires: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         let deployed = self
             .entries

@@ -1,4 +1,6 @@
-//! Shows the tree of places and the distributions of Kubernetes, and retries operations.
+//! Shows the tree of places and the distributions of Kubernetes, retries operations, and gives hosts permissions.
+
+mod allow;
 
 use super::{ResourceApi, WriteOptions, tenant_of};
 use api::{
@@ -64,6 +66,24 @@ impl Service for Infrastructure {
         self.0
             .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
             .await
+    }
+
+    async fn allow(
+        &self,
+        request: Request<v1::AllowRequest>,
+    ) -> Result<Response<v1::AllowResponse>, Status> {
+        let call = self.0.context.granted_in_tenant(request).await?;
+        self.0.context.linearize(call.deadline).await?;
+        let ((state, _), asked) = (self.0.context.fork(), call.request.clone());
+        let tenant = tenant_of(&state, &asked.tenant).map_err(rejected)?;
+        let planned = aside(move || allow::plan(&state, &tenant, &asked)).await?;
+        let (command, answer) = planned.map_err(rejected)?;
+        if let Some(command) = command {
+            let v1::AllowRequest { validate_only, request_id, .. } = &call.request;
+            let options = WriteOptions { validate_only: *validate_only, request_id };
+            self.0.changed(&call, Ok(command), options).await?;
+        }
+        Ok(Response::new(answer))
     }
 }
 

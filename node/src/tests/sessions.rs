@@ -8,6 +8,7 @@ mod fixture;
 mod fleet;
 mod forward;
 mod full_disk;
+mod host_config;
 mod last_lines;
 mod log_sinks;
 mod logs;

@@ -37,6 +37,7 @@ const MANIFESTS: &str = r#"
 --- {apiVersion: muster/v1, kind: Policy, metadata: {name: production}}
 --- {apiVersion: muster/v1, kind: LogSink, metadata: {name: central}, spec: {type: otlp, address: "http://localhost:1/v1/logs", credentials: login, selector: {logs: central}}}
 --- {apiVersion: muster/v1, kind: BackupPolicy, metadata: {name: nightly}, spec: {deployments: [shop], repository: "rest:http://localhost:1/", password: vault, credentials: login}}
+--- {apiVersion: muster/v1, kind: HostConfig, metadata: {name: proxy}, spec: {selector: {proxy: central}, settings: {network.proxy: "http://till:${secret.api.token}@localhost:1"}}}
 --- {apiVersion: muster/v1, kind: GitSource, metadata: {name: fleet}, spec: {url: "https://localhost:1/fleet.git", credentials: login, paused: true}}
 --- {apiVersion: muster/v1, kind: Database, metadata: {name: shop}, spec: {targets: {clusters: [edge]}, server: {address: "localhost:1"},
      admin: {secret: login}, database: shop, schema: sales, owner: shop_owner, user: shop_app}}

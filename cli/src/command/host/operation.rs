@@ -2,7 +2,12 @@
 
 use crate::{
     client::request_id,
-    command::{Session, apply, get, print_outcome, programs, status::some_of, volume, wait::Poll},
+    command::{
+        Session, apply, get, print_outcome, programs,
+        status::some_of,
+        volume,
+        wait::{Poll, WaitFlag},
+    },
     failure::{Failure, exit},
     parse,
     render::{age, count, number, say, word},
@@ -118,7 +123,12 @@ pub(in crate::command) async fn start(
         apply::print(session, &response)?;
     }
     match wait {
-        Some(span) => follow(session, &name, Poll::new(session, span)).await,
+        Some(span) => {
+            let resource = OPERATION.resource(&session.client.tenant().await?, &name)?;
+            let found = follow(session, &resource, &mut Poll::new(session, span)).await?;
+            describe(session, &found)?;
+            result_of(session, &name, &found)
+        }
         None => Ok(()),
     }
 }
@@ -140,12 +150,34 @@ async fn confirm_loss(
     volume::need_consent(session, &format!("this deletes Kubernetes with all its data on {hosts}"))
 }
 
-async fn follow(session: &Session, name: &str, mut poll: Poll<'_>) -> Result<(), Failure> {
+/// Waits for the operations of those resources that are host configurations.
+pub(in crate::command) async fn wait_for_configs(
+    session: &Session,
+    resources: &[&str],
+    wait: WaitFlag,
+) -> Result<(), Failure> {
+    let Some(span) = wait.span(session) else { return Ok(()) };
+    let mut poll = Poll::new(session, span);
+    for resource in resources {
+        let Some((tenant, config)) = resource.split_once("/hostconfigs/") else { continue };
+        let name = format!("config-{config}");
+        let found = follow(session, &format!("{tenant}/operations/{name}"), &mut poll).await?;
+        // Programs get one document, which is the answer to the change.
+        if session.printer.is_for_people() {
+            describe(session, &found)?;
+        }
+        result_of(session, &name, &found)?;
+    }
+    Ok(())
+}
+
+/// The operation once it has ended, or the time is over.
+async fn follow(session: &Session, resource: &str, poll: &mut Poll<'_>) -> Result<Value, Failure> {
     let mut said = String::new();
-    let found = loop {
-        let found = get::read(session, OPERATION, name).await?;
+    loop {
+        let found = OPERATION.get(&session.client, resource).await?;
         if found["operation"]["finished"] == true || found["operation"]["done"] == true {
-            break found;
+            return Ok(found);
         }
         let text = found["operation"]["text"].as_str().unwrap_or_default();
         if text != said && !text.is_empty() {
@@ -153,10 +185,12 @@ async fn follow(session: &Session, name: &str, mut poll: Poll<'_>) -> Result<(),
             text.clone_into(&mut said);
         }
         if !poll.again().await {
-            break found;
+            return Ok(found);
         }
-    };
-    describe(session, &found)?;
+    }
+}
+
+fn result_of(session: &Session, name: &str, found: &Value) -> Result<(), Failure> {
     let status = &found["operation"];
     let message =
         format!("operation {name} is {}: {}", word(&status["state"]), word(&status["text"]));

@@ -94,6 +94,11 @@ fn object(tenant: &Name, draft: &Draft, spec: &ObjectSpec) -> Entry {
         ObjectSpec::Operation(operation) => {
             entry.with("action", operation.action.as_str()).with_all("hosts", &operation.hosts)
         }
+        ObjectSpec::HostConfig(config) => entry
+            .with_all("hosts", &config.hosts)
+            .with_all("allow", &config.content.allow)
+            .with_all("settings", config.content.settings.keys())
+            .with_all("files", config.content.files.keys()),
         ObjectSpec::GitSource(source) => entry
             .with("url", &source.url)
             .with("ref", &source.reference)

@@ -1,7 +1,7 @@
 //! Problems of jobs that fail now, or keep failing.
 
 use super::ProblemGroup;
-use crate::{FleetView, cut, health::ProblemCause, rollback::suggestion, rows::ListItem};
+use crate::{FleetView, cut, grants, health::ProblemCause, rollback::suggestion, rows::ListItem};
 use api::v1::Health;
 use model::{Deployment, Job, JobKey, Name, Placement, Revision, limits::BROKEN_ATTEMPTS};
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,6 +120,7 @@ impl<'a> FleetView<'a> {
         let finished = |mut found: ProblemGroup<'a>| {
             found.title = format!("{} on {}", found.title, found.places());
             self.name_update(&mut found, row);
+            self.name_permissions(&mut found, row);
             found
         };
         groups.into_values().map(finished).collect()
@@ -152,6 +153,18 @@ impl<'a> FleetView<'a> {
         };
         if let Some(advice) = self.data_advice(key, job) {
             found.text = format!("{}; {advice}", cut(&found.text, MESSAGE_MAX));
+        }
+    }
+
+    /// Names the command that gives hosts the permissions for which jobs wait.
+    fn name_permissions(self, found: &mut ProblemGroup<'a>, row: &Deployment) {
+        if matches!(found.reason, "UNSCHEDULABLE" | "UPDATE_HELD")
+            && let Some((missing, command)) =
+                grants::missing_on(self.state, self.tenant, row, &found.clusters)
+        {
+            let text = cut(&found.text, MESSAGE_MAX);
+            let text = format!("{text}; an admin can run `{command}`. {}", missing.caution);
+            (found.text, found.missing) = (text.trim_end().to_owned(), Some(missing));
         }
     }
 

@@ -134,7 +134,7 @@ impl<'a> FleetView<'a> {
                 cases.extend(runs(HostRunState::Waiting).filter_map(|(host, run)| {
                     let is_due = self.now.since_ms(run.since) > WAIT_MS
                         && matches!(host.contact, Contact::Connected { .. })
-                        && (operation.now
+                        && (operation.ignores_windows(host)
                             || maintenance.of_host(&host.meta.name, operation.repeat).is_none());
                     let obstacle = is_due.then(|| {
                         self.state.obstacle_in_cluster(self.tenant, operation, host, self.now)

@@ -3,8 +3,8 @@
 use super::plans::newest;
 use crate::{grants, testing::Fleet};
 use model::{
-    AgentCapabilities, Application, Caller, ClusterSpec, Command, DeploymentSpec, DriverKind,
-    FEATURE_LEVEL_MAX, HostProfile, NodeId, Targets, Volume,
+    AgentCapabilities, Application, Caller, ClusterSpec, Command, ConfigContent, DeploymentSpec,
+    DriverKind, FEATURE_LEVEL_MAX, HostConfig, HostProfile, NodeId, ObjectSpec, Targets, Volume,
 };
 use node_core::testing::{application, deployment, digest, draft, name, spec};
 
@@ -140,4 +140,34 @@ fn output_is_bounded_and_a_path_cannot_forge_a_line() {
 #[test]
 fn permission_that_gives_the_host_away_has_a_caution() {
     assert!(plan(&mut needing(&["/etc"]), ("kind", "shop"))[0].contains("# Caution"));
+}
+
+#[test]
+fn managed_hosts_get_one_command_at_the_centre() {
+    let mut fleet = needing(&["/etc"]);
+    (1..=5).for_each(|number| fleet.consent(number, false));
+    let command = "muster host allow host_paths=/etc --deployment cam";
+    let mixed = plan(&mut fleet, ("region", "north")).remove(0);
+    assert!(mixed.contains(command) && mixed.contains("on each locked host"), "{mixed}");
+    fleet.consent(6, false);
+    let managed = plan(&mut fleet, ("region", "north")).remove(0);
+    assert!(managed.contains(command) && !managed.contains("agent allow"), "{managed}");
+
+    let (tenant, cluster) = (name("acme"), name("c01"));
+    let row = fleet.state.deployment(&tenant, &name("cam")).unwrap();
+    let (missing, remedy) =
+        grants::missing_on(&fleet.state, &tenant, row, &[&cluster].into()).unwrap();
+    assert_eq!((missing.allow, remedy.as_str()), (vec!["host_paths=/etc".to_owned()], command));
+    assert!(missing.caution.starts_with("Caution"));
+
+    fleet.make_admin();
+    let allow = ["host_paths=/etc".to_owned()].into();
+    let content = ConfigContent { allow, ..Default::default() };
+    let config = HostConfig { content, parallel: 1, ..Default::default() };
+    let spec = Box::new(ObjectSpec::HostConfig(config));
+    fleet.user(Command::ApplyObject { tenant, draft: draft("cams"), spec });
+    assert_eq!(plan(&mut fleet, ("region", "north")), [""; 0], "the permission is on its way");
+    let problems = fleet.view().summary(None).problems;
+    let locked = problems.iter().find(|problem| problem.id == "operations/config-cams/locked");
+    assert_eq!(locked.unwrap().title, "Configuration cams selects 6 locked hosts");
 }

@@ -1,6 +1,8 @@
 //! Sends orders to the agent.
 
-use super::{AgentGone, Session, log_sinks, moves, restores, secrets, volumes};
+use super::{
+    AgentGone, Session, host_config::SealedConfig, log_sinks, moves, restores, secrets, volumes,
+};
 use api::v1::{self, control_message};
 use consensus::Ledger;
 use model::{
@@ -40,6 +42,7 @@ struct DueOrders {
     backups: Vec<model::BackupOrder>,
     secrets: BTreeMap<Name, secrets::Named>,
     machine: v1::MachineOrders,
+    config: Option<Box<SealedConfig>>,
     marks: Vec<log_sinks::SinkMark>,
     kept: Kept,
 }
@@ -86,11 +89,23 @@ impl Session {
     /// Reads all orders from one state, because they depend on each other.
     fn read_orders(&self, state: &State, full: bool, now: Timestamp) -> DueOrders {
         let (tenant, host) = &self.host;
-        let (orders, tasks) = (state.orders(tenant, host), state.task_orders(tenant, host));
-        let backups = state.backup_orders(tenant, host);
+        let is_held = self.awaits_config(state);
+        let (orders, tasks, backups, restores, moves) = if is_held {
+            Default::default()
+        } else {
+            (
+                state.orders(tenant, host),
+                state.task_orders(tenant, host),
+                state.backup_orders(tenant, host),
+                restores::orders(state, &self.host),
+                moves::orders(state, &self.host),
+            )
+        };
         let mut secrets = secrets::named_by(state, &self.host, &orders, &tasks);
         secrets::add_of_backups(state, tenant, &backups, &mut secrets);
-        self.objects.set(secrets::used_by(state, &self.host, (&orders, &tasks), &backups));
+        let used = secrets::used_by(state, &self.host, (&orders, &tasks), &backups);
+        // The change of any configuration may end the wait.
+        self.objects.set(used.filter(|_| !is_held));
         let unreported = state.awaited_on(tenant, state.cluster_of(tenant, host));
         let kept = Kept {
             jobs: state.kept_copies(tenant, host),
@@ -106,8 +121,8 @@ impl Session {
             revision: state.globals.revision.0,
             delete_volumes: volumes::deletions(state, &self.host),
             superseded_volumes: volumes::superseded(state, &self.host),
-            restores: restores::orders(state, &self.host),
-            moves: moves::orders(state, &self.host),
+            restores,
+            moves,
             log_sinks,
             kept_jobs: (kept.jobs.iter().filter(|_| full))
                 .map(|(key, _)| api::convert::job::key_to_proto(key))
@@ -120,7 +135,8 @@ impl Session {
         if !orders.is_empty() || !tasks.is_empty() {
             machine.network_key = self.network_key(state).into();
         }
-        DueOrders { whole, orders, tasks, backups, secrets, machine, marks, kept }
+        let config = SealedConfig::read(state, &self.host).map(Box::new);
+        DueOrders { whole, orders, tasks, backups, secrets, machine, config, marks, kept }
     }
 
     /// The key of the shared networks of the host's cluster; empty if the host gets none.
@@ -132,16 +148,21 @@ impl Session {
         keys.digest(&["network", tenant.as_str(), cluster.as_str()], b"").to_vec()
     }
 
+    fn with_open_config(&self, mut due: DueOrders) -> DueOrders {
+        let (context, tenant) = (self.sessions.context(), &self.host.0);
+        due.machine.config = due.config.take().map(|config| config.open(context, tenant));
+        due
+    }
+
     async fn send_present_orders(&mut self, full: bool) -> Result<(), AgentGone> {
         let ledger = &self.sessions.context().ledger;
         let now = self.sessions.context().clock.now();
         self.objects.set(None);
         let due = ledger
             .read(|state| (!self.is_superseded(state)).then(|| self.read_orders(state, full, now)));
-        let Some(DueOrders { whole, orders, tasks, backups, secrets, machine, marks, kept }) = due
-        else {
-            return Ok(());
-        };
+        let Some(due) = due else { return Ok(()) };
+        let DueOrders { whole, orders, tasks, backups, secrets, machine, marks, kept, .. } =
+            self.with_open_config(due);
         let full = whole.full;
         (self.sinks_sent, self.kept_sent) = (marks, kept);
         let backups = self.backups.news(backups, full);
@@ -269,8 +290,9 @@ pub(super) fn machine_orders(
             _ => None,
         }
     });
+    let is_urgent = operation.is_some_and(|operation| operation.ignores_windows(row));
     let is_late = row.present_run().is_some_and(|run: &HostRun| {
-        !operation.is_some_and(|own| own.now)
+        !is_urgent
             && run.since.plus_ms(PROMPT_MS) < now
             && Maintenance::new(state, tenant, now).of_host(host, false).is_some()
     });
@@ -278,7 +300,7 @@ pub(super) fn machine_orders(
     v1::MachineOrders {
         is_late,
         is_frozen: is_late && Maintenance::new(state, tenant, now).is_frozen(host),
-        is_urgent: operation.is_some_and(|operation| operation.now),
+        is_urgent,
         has_admins_program: row.present_run().is_some_and(|run| {
             matches!(run.action, HostAction::Upgrade(image) if state.is_admins_program(tenant, image))
         }),
@@ -291,6 +313,7 @@ pub(super) fn machine_orders(
         cluster_addresses: state.cluster_addresses_for(tenant, host),
         keeps_addresses: state.has_cluster_ports(tenant, host) && state.keeps_cluster_addresses(tenant, host),
         network_key: Default::default(),
+        config: None,
         prefetch: due.iter().map(ToString::to_string).collect(),
         image_uses: uses.into_iter().map(|(own, image)| (own, image.to_string())).collect(),
         run: row.present_run().map(|run| v1::HostRun {

@@ -64,7 +64,7 @@ impl Judge<'_> {
         for row in rows {
             let Key::Object(_, kind, name) = &row.key else { continue };
             let spec = after.object(tenant, *kind, name);
-            let runs_once = matches!(spec, Some(ObjectSpec::Operation(_)))
+            let runs_once = matches!(spec, Some(ObjectSpec::Operation(operation)) if operation.config.is_none())
                 || matches!(spec, Some(ObjectSpec::Task(task)) if task.schedule.is_none());
             let had = before.object(tenant, *kind, name);
             if !runs_once || spec == had {

@@ -138,11 +138,16 @@ impl ResourceApi {
         let mut outcome = self.changed(call, Ok(command), options).await?.into_inner();
         outcome.forecast = None;
         let (tenant, host) = (&request.tenant, &request.host);
-        let allow = before.host(tenant, host).map(restore::permissions).unwrap_or_default();
+        let old = before.host(tenant, host);
+        let needed = |is_managed| {
+            old.map(|old| unconfigured(&before, tenant, old, is_managed)).unwrap_or_default()
+        };
         let spare = request.spare.as_ref().and_then(|spare| before.host(tenant, spare));
-        outcome
-            .warnings
-            .extend(spare.and_then(|spare| lacks_permissions(&asked.resource, spare, &allow)));
+        outcome.warnings.extend(spare.and_then(|spare| {
+            lacks_permissions(&asked.resource, host, spare, &needed(spare.is_managed()))
+        }));
+        // The machine of a new install line consents if the old one did.
+        let allow = Vec::from_iter(needed(true).iter().map(ToString::to_string));
         let grants = Vec::from_iter(allow.iter().filter(|text| *text != "managed").cloned());
         if keeps_name && !grants.is_empty() {
             outcome.warnings.push(v1::Warning {
@@ -221,32 +226,63 @@ fn in_folder(state: &State, resource: &str, volume: &model::ReplacedVolume) -> O
     })
 }
 
-/// Rejects a spare on which the old machine's executables would wait for root. Only its own settings can allow that.
+/// The permissions of an old machine that no configuration gives its successor.
+fn unconfigured(
+    state: &State,
+    tenant: &Name,
+    old: &model::Host,
+    is_managed: bool,
+) -> Vec<model::Grant> {
+    let configured = state.configured_grants(tenant, old);
+    let all = restore::permissions(old);
+    let all = all.iter().filter_map(|text| text.parse::<model::Grant>().ok());
+    all.filter(|grant| !is_managed || !configured.iter().any(|given| given.includes(grant)))
+        .collect()
+}
+
+/// Rejects a spare on which the old machine's executables would wait for root.
 fn check_root(state: &State, request: &model::ReplaceHost) -> Result<(), Rejection> {
-    let spare = request.spare.as_ref().and_then(|spare| state.host(&request.tenant, spare));
-    let spare = spare.filter(|spare| !spare.has_grant(&model::Grant::Root));
-    let Some((spare, user)) = spare.zip(state.root_user_on(&request.tenant, &request.host)) else {
+    let (tenant, root) = (&request.tenant, model::Grant::Root);
+    let is_configured = (state.host(tenant, &request.host))
+        .is_some_and(|old| state.configured_grants(tenant, old).contains(&root));
+    let spare = request.spare.as_ref().and_then(|spare| state.host(tenant, spare));
+    let spare =
+        spare.filter(|spare| !(spare.has_grant(&root) || spare.is_managed() && is_configured));
+    let Some((spare, user)) = spare.zip(state.root_user_on(tenant, &request.host)) else {
         return Ok(());
+    };
+    let command = if spare.is_managed() {
+        format!("`muster host allow root --host {}`", request.host)
+    } else {
+        "`muster agent allow root && systemctl restart muster-agent` on the spare".to_owned()
     };
     Err(bad_field(
         "spare",
         format!("{user} runs as root, which host {} does not allow", spare.meta.name),
-        "run `muster agent allow root && systemctl restart muster-agent` on the spare, and repeat this command",
+        format!("run {command}, and repeat this command"),
     ))
 }
 
-/// Warns of a spare that allows containers less than the old machine did. Only its own settings can change that.
-fn lacks_permissions(resource: &str, spare: &model::Host, allow: &[String]) -> Option<v1::Warning> {
-    let grants = allow.iter().filter_map(|text| text.parse::<model::Grant>().ok());
-    let missing: Vec<String> =
-        grants.filter(|grant| !spare.has_grant(grant)).map(|grant| grant.shell_word()).collect();
-    (!missing.is_empty()).then(|| v1::Warning {
+/// Warns of a spare that allows containers less than the old machine did.
+fn lacks_permissions(
+    resource: &str,
+    host: &Name,
+    spare: &model::Host,
+    needed: &[model::Grant],
+) -> Option<v1::Warning> {
+    let missing = needed.iter().filter(|grant| !spare.has_grant(grant));
+    let words = Vec::from_iter(missing.map(model::Grant::shell_word)).join(" ");
+    let remedy = if spare.is_managed() {
+        format!("`muster host allow {words} --host {host}`")
+    } else {
+        format!("`muster agent allow {words}` there, and restart its agent")
+    };
+    (!words.is_empty()).then(|| v1::Warning {
         resource: resource.to_owned(),
         code: "SPARE_ALLOWS_LESS".to_owned(),
         message: format!(
-            "host {} allows less than the old machine, so jobs or restores may wait: run `muster agent allow {}` there, and restart its agent",
-            spare.meta.name,
-            missing.join(" ")
+            "host {} allows less than the old machine, so jobs or restores may wait: run {remedy}",
+            spare.meta.name
         ),
     })
 }

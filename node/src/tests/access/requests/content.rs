@@ -337,6 +337,10 @@ pub(super) async fn infrastructure(path: &str, channel: Channel) -> Result<(), S
             infrastructure_client::InfrastructureClient.list_distributions(asked)
         );
     }
+    if path.ends_with("Allow") {
+        let asked = v1::AllowRequest { tenant: "acme".to_owned(), ..Default::default() };
+        return ask!(channel, infrastructure_client::InfrastructureClient.allow(asked));
+    }
     let asked = v1::RetryOperationRequest {
         resource: "tenants/acme/operations/missing".to_owned(),
         ..Default::default()
