@@ -27,7 +27,7 @@ pub use programs::{HostPrograms, PROGRAMS_APPLICATION};
 pub use restored::CertifiedMachine;
 pub use serial::is_blank_mark;
 pub use steps::OperationCounts;
-pub(crate) use steps::{RunStep, is_recent, run_step};
+pub(crate) use steps::{HostRunStep, is_recent, run_step};
 pub use waiting::JoinRequest;
 pub use watch::{RunCheck, USUAL_SOAK_MS};
 pub use window::{Calendar, Calendars, Interval, Window, WindowScope, WindowTimes};

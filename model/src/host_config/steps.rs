@@ -4,7 +4,7 @@ use super::{ConfigRollout, ConfigStanding, ConfigVersion, HostConfig, fill::Stam
 use crate::{
     Host, HostRun, HostRunState, Maintenance, Name, Object, ObjectKind, ObjectSpec, Operation,
     State, Timestamp, Uid,
-    infrastructure::{RunStep, is_recent, run_step},
+    infrastructure::{HostRunStep, is_recent, run_step},
 };
 
 /// The least time between two runs on a host, so that a stamp which never arrives causes no tight loop.
@@ -147,7 +147,7 @@ impl<'a> ConfigView<'a> {
     }
 
     /// The runs that change now. Turns are given once nothing else is left.
-    pub(crate) fn steps(&self, maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<RunStep> {
+    pub(crate) fn steps(&self, maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<HostRunStep> {
         let Self { state, tenant, operation, uid, .. } = *self;
         let mut steps = Vec::new();
         for host in self.hosts_in(HostRunState::Waiting) {

@@ -21,9 +21,9 @@ const POLICY_PAUSE_MS: u64 = 20 * 3_600_000;
 pub type OperationCounts = BTreeMap<HostRunState, u32>;
 
 /// A change of a host's run: host, new state and text. `Waiting` adds a run.
-pub(crate) type RunStep = (Name, HostRunState, String);
+pub(crate) type HostRunStep = (Name, HostRunState, String);
 
-pub(crate) fn run_step(host: &Host, state: HostRunState, text: &str) -> RunStep {
+pub(crate) fn run_step(host: &Host, state: HostRunState, text: &str) -> HostRunStep {
     (host.meta.name.clone(), state, text.to_owned())
 }
 
@@ -217,7 +217,7 @@ impl State {
         waiting: &[&Host],
         mut room: usize,
         maintenance: &Maintenance<'_>,
-    ) -> Vec<RunStep> {
+    ) -> Vec<HostRunStep> {
         let (mut steps, mut busy) = (Vec::new(), BTreeSet::new());
         for &host in waiting {
             if let Some(reason) = self.reason_to_skip(tenant, operation, host) {
