@@ -190,6 +190,7 @@ pub(crate) fn show(state: &State, what: &str, words: &mut ScriptWords) -> ParseR
             format!("{name}: {} images\n", state.upcoming_images(&tenant, &name).due.len())
         }
         "peers" => format!("{name}: {:?}\n", peers_of(state, &tenant, &name)),
+        "config" => crate::host_config::show(state, &tenant, &name)?,
         "hosts-of" => hosts_of(state, &tenant, &name),
         "loss" => {
             let host = state.host(&tenant, &name).ok_or("no host")?;

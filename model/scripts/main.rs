@@ -17,6 +17,7 @@ mod growth;
 mod growth_fleet;
 #[cfg(feature = "planted-bugs")]
 mod growth_kinds;
+mod host_config;
 mod infrastructure;
 mod loops;
 mod moves;

@@ -16,8 +16,10 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
     let (state, mut out) = (&world.state, String::new());
     match words.next()?.as_str() {
         "orders" => out = orders(state, words)?,
-        what @ ("labels" | "runs-of" | "admission" | "progress" | "obstacle" | "hosts-of"
-        | "loss" | "download-rate" | "prefetch" | "peers") => out = fleet(state, what, words)?,
+        what @ ("config" | "labels" | "runs-of" | "admission" | "progress" | "obstacle"
+        | "hosts-of" | "loss" | "download-rate" | "prefetch" | "peers") => {
+            out = fleet(state, what, words)?
+        }
         "urls" => out = crate::group::urls(state, words)?,
         "accepted" => out = accepted(state, words)?,
         "updates" => out = crate::group::update_rules(state, words)?,

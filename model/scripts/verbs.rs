@@ -36,6 +36,7 @@ pub(crate) fn run(world: &mut ScriptRunner, words: &mut ScriptWords) -> ParseRes
         | "pin" | "unpin" | "promote" | "confirm-routes" | "programs" | "readmit" | "approve"
         | "accept-exposure" | "retire" => crate::infrastructure::command(world, words)?,
         "exposures" => return crate::infrastructure::exposures(world, words),
+        "consent" | "stamp" => crate::host_config::report(world, words)?,
         "lease" => crate::infrastructure::lease(words)?,
         "return" => (operator(), return_to(world, words)?),
         "waited" => (control(), stop_wait(world, words)?),
