@@ -62,6 +62,8 @@ pub(crate) struct ConfigTrial {
     /// The reload of a revert, and the number of its starts.
     pub(crate) undo: String,
     pub(crate) undos: u32,
+    /// Whether that reload has started while a file could not be restored.
+    pub(crate) has_undone_part: bool,
     pub(crate) has_secrets: bool,
 }
 

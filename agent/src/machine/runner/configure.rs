@@ -213,6 +213,11 @@ impl OperationRunner {
                 if next == Next::Restart && trial.save(&self.data).is_ok() {
                     return next;
                 }
+                // So may the files that are restored.
+                if !std::mem::replace(&mut trial.has_undone_part, true) {
+                    drop(trial.save(&self.data));
+                    drop(self.reload(&trial, &trial.undo).await);
+                }
                 let told =
                     format!("it has failed, because {reason}, and cannot be reverted: {error}");
                 self.report(trial.run, HostRunState::Failed, &told);

@@ -272,6 +272,18 @@ async fn agent_that_keeps_failing_reverts_at_the_end_of_the_trial() {
 }
 
 #[tokio::test]
+async fn revert_that_fails_for_one_file_reloads_the_others() {
+    let mut machine = Machine::new();
+    machine.order("1", &ALL);
+    assert_eq!(machine.start().await, None);
+    fs::remove_file(machine.path("link")).unwrap();
+    fs::create_dir(machine.path("link")).unwrap();
+    fs::write(machine.path("boot"), "another").unwrap();
+    assert!(machine.finish().await.contains("cannot be reverted"));
+    assert_eq!([machine.read("old"), machine.calls()], ["original", "1 1"]);
+}
+
+#[tokio::test]
 async fn damaged_trial_fails_its_run() {
     let mut machine = Machine::new();
     machine.order("1", &ALL);
