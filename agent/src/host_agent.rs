@@ -69,6 +69,7 @@ pub fn run_host_agent(
 ) -> LocalBoxFuture<'static, Result<(), RunError>> {
     Box::pin(async move {
         let mut until = until;
+        let _reaper = JoinSet::from_iter([crate::machine::reap_inherited()]);
         let note = |error: &RunError| {
             let reason = match error {
                 RunError::Enrol(error) => error.with_remedy(),

@@ -24,7 +24,7 @@ pub use probation::note_orderly_stop;
 pub(crate) use programs::{AgentUpgrade, note_new_host};
 pub use programs::{is_upgraded, switch_program};
 pub use restart::adopt_proxy;
-pub(crate) use restart::restart;
+pub(crate) use restart::{reap_inherited, restart};
 pub(crate) use runner::OperationRunner;
 pub use units::pause_after_rejection;
 pub(crate) use units::show_on_console;

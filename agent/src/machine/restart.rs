@@ -1,12 +1,20 @@
 //! Starts this program again in the same process, so that the service manager notices nothing.
 
 use crate::config::NetworkConfig;
-use std::{collections::BTreeMap, env, io, os::unix::process::CommandExt, process::Command};
+use nix::{
+    sys::wait::{WaitPidFlag, WaitStatus, waitpid},
+    unistd::Pid,
+};
+use std::{
+    collections::BTreeMap, env, fs, io, os::unix::process::CommandExt, process::Command,
+    time::Duration,
+};
 
 const PROXY: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
 const NO_PROXY: [&str; 2] = ["NO_PROXY", "no_proxy"];
 /// Has the values of those variables before the settings replaced them, in JSON.
 const ORIGINAL_VARIABLE: &str = "_MUSTER_PROXY";
+const REAP_EVERY: Duration = Duration::from_secs(5);
 
 type Variables = BTreeMap<String, String>;
 
@@ -24,6 +32,22 @@ pub(crate) fn restart() -> storage::Fault {
     let mut command = again();
     let source = command.exec().into();
     storage::Fault::Io { attempted: "start", path: command.get_program().into(), source }
+}
+
+/// Reaps the guards that an earlier program of this process has started, which would otherwise end as zombies.
+/// Call this before any child of this program starts.
+pub(crate) fn reap_inherited() -> impl Future<Output = ()> {
+    let listed = fs::read_to_string("/proc/thread-self/children").unwrap_or_default();
+    reap(listed.split_whitespace().flat_map(str::parse::<i32>).map(Pid::from_raw).collect())
+}
+
+async fn reap(mut children: Vec<Pid>) {
+    let is_alive =
+        |child: &Pid| waitpid(*child, Some(WaitPidFlag::WNOHANG)) == Ok(WaitStatus::StillAlive);
+    while !children.is_empty() {
+        tokio::time::sleep(REAP_EVERY).await;
+        children.retain(is_alive);
+    }
 }
 
 /// Starts again unless the variables name the proxy of the settings. Libraries, Helm, restic and the host's commands
@@ -61,6 +85,13 @@ fn with_proxy(mut variables: Variables, network: &NetworkConfig) -> Variables {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn inherited_child_leaves_no_zombie() {
+        let pid = Command::new("true").spawn().map(|child| child.id()).unwrap();
+        reap(vec![Pid::from_raw(pid.cast_signed())]).await;
+        assert!(!fs::exists(format!("/proc/{pid}")).unwrap());
+    }
 
     #[test]
     fn settings_replace_only_the_variables_that_they_have() {
