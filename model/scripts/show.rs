@@ -58,13 +58,10 @@ pub(crate) fn show(world: &ScriptRunner, words: &mut ScriptWords) -> ParseResult
             }
         }
         "remaining" => out = remaining(state, words)?,
-        "due" => {
-            let tenant = words.name()?;
-            match state.next_due(&tenant) {
-                Some(at) => writeln!(out, "in {} ms", at.since_ms(world.time))?,
-                None => writeln!(out, "nothing")?,
-            }
-        }
+        "due" => match state.next_due(&words.name()?) {
+            Some(at) => writeln!(out, "in {} ms", at.since_ms(world.time))?,
+            None => writeln!(out, "nothing")?,
+        },
         "rows" => writeln!(out, "{} rows", state.rows().count() - state.nodes.len())?,
         "requests" => writeln!(out, "{} answers", state.requests.len())?,
         "usage" => {

@@ -135,6 +135,24 @@ impl Decision<'_> {
         }
     }
 
+    /// Adds a spare to the configurations that name the host which it replaces. Others follow from its new labels.
+    pub(in crate::decide) fn pass_configs(&mut self, tenant: &Name, old: &Name, spare: &Name) {
+        let names_old =
+            |row: &&Object| as_config(&row.spec).is_some_and(|config| config.hosts.contains(old));
+        let rows = self.state.objects_of(tenant, ObjectKind::HostConfig).filter(names_old);
+        for Object { meta, spec, .. } in rows.cloned().collect::<Vec<_>>() {
+            let ObjectSpec::HostConfig(mut config) = spec else { continue };
+            let is_added = config.hosts.insert(spare.clone());
+            let (labels, annotations) = (meta.labels.clone(), meta.annotations.clone());
+            let draft = Draft { name: meta.name.clone(), labels, annotations, if_revision: None };
+            if let Some(written) = self.written(Some(&meta), &draft, is_added) {
+                let spec = Box::new(ObjectSpec::HostConfig(config));
+                self.emit(Event::ObjectApplied { tenant: tenant.clone(), written, spec });
+                self.write_config_operation(tenant, &meta.name, false);
+            }
+        }
+    }
+
     /// Rejects a change that takes a permission from a job, which would fail only at its next start.
     fn check_grants_unused(&self, tenant: &Name, name: &Name, was: &HostConfig) -> CheckResult {
         let now = self.state.object(tenant, ObjectKind::HostConfig, name).and_then(as_config);

@@ -5,6 +5,9 @@ use api::v1;
 use model::{ConfigOrder, ConfigPart, Name, SealedValue, State};
 use node_core::{NodeContext, rows::HostKey};
 
+/// The order has to fit into one message, although its texts may name a large secret many times.
+const FILLED_BYTES_MAX: usize = 1 << 20;
+
 enum Piece {
     Text(String),
     Secret { name: Name, key: String, value: SealedValue },
@@ -58,15 +61,16 @@ impl SealedConfig {
             has_secrets: texts.iter().any(|pieces| has_secret(pieces)),
             ..Default::default()
         };
+        let mut room = FILLED_BYTES_MAX;
         for (key, pieces) in content.settings.into_keys().zip(settings) {
-            let value = String::from_utf8(join(context, tenant, pieces)?)
+            let value = String::from_utf8(join(context, tenant, pieces, &mut room)?)
                 .map_err(|_| format!("a secret in the setting {key} is not text"))?;
             order.settings.insert(key, value);
         }
         for ((path, file), pieces) in content.files.into_iter().zip(files) {
             order.files.push(v1::HostFileOrder {
                 path,
-                content: join(context, tenant, pieces)?.into(),
+                content: join(context, tenant, pieces, &mut room)?.into(),
                 mode: file.mode.unwrap_or(if has_secret(pieces) { 0o600 } else { 0o644 }),
                 owner: file.owner,
             });
@@ -79,9 +83,13 @@ fn has_secret(pieces: &[Piece]) -> bool {
     pieces.iter().any(|piece| matches!(piece, Piece::Secret { .. }))
 }
 
-fn join(context: &NodeContext, tenant: &Name, pieces: &[Piece]) -> Result<Vec<u8>, String> {
-    // A secret may be large, and a text may name it many times.
-    const FILLED_BYTES_MAX: usize = 1 << 20;
+/// Fills one text, and takes its size from `room`.
+fn join(
+    context: &NodeContext,
+    tenant: &Name,
+    pieces: &[Piece],
+    room: &mut usize,
+) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     for piece in pieces {
         match piece {
@@ -93,10 +101,11 @@ fn join(context: &NodeContext, tenant: &Name, pieces: &[Piece]) -> Result<Vec<u8
                 bytes.extend_from_slice(plain.expose());
             }
         }
-        if bytes.len() > FILLED_BYTES_MAX {
-            return Err("with its secrets, a text has more than 1 MiB".to_owned());
+        if bytes.len() > *room {
+            return Err("with its secrets, the configuration has more than 1 MiB".to_owned());
         }
     }
+    *room -= bytes.len();
     Ok(bytes)
 }
 
