@@ -82,8 +82,9 @@ pub(super) struct AlertOracle {
     due: BTreeSet<Case>,
     /// The cases that each incident has named, with the last time at which they lasted.
     firing: BTreeMap<Incident, BTreeMap<Case, Duration>>,
-    /// The critical incidents of hosts. A host enters and leaves them with the applications that its site lacks.
-    lacking: BTreeSet<Incident>,
+    /// The critical incidents of hosts, with their first arrivals. A host enters and leaves them with the applications
+    /// that its site lacks.
+    lacking: BTreeMap<Incident, Duration>,
     messages: BTreeMap<String, Vec<Alert>>,
 }
 
@@ -103,7 +104,7 @@ impl AlertOracle {
         if !alert.is_firing() {
             let unknown = || format!("{key} {} is resolved, and does not fire", alert.incident);
             let cases = self.firing.remove(&incident).ok_or_else(unknown)?;
-            if self.lacking.remove(&incident) {
+            if self.lacking.remove(&incident).is_some() {
                 // A host that is still away continues as a warning, which has its own time limit.
                 let is_released = |other: &Case| {
                     cases.contains_key(other)
@@ -115,7 +116,7 @@ impl AlertOracle {
             return Ok(());
         }
         if key == HOSTS && alert.severity == AlertSeverity::Critical {
-            self.lacking.insert(incident.clone());
+            self.lacking.entry(incident.clone()).or_insert(now);
         }
         let is_complete = alert.examples.len() >= alert.cases as usize;
         let names = alert.examples.iter().map(String::as_str).chain((!is_complete).then_some(ANY));
@@ -124,8 +125,8 @@ impl AlertOracle {
         for named in cases {
             let mut others = self.firing.iter().filter(|(other, _)| {
                 **other != incident
-                    && !self.lacking.contains(*other)
-                    && !self.lacking.contains(&incident)
+                    && !self.lacking.contains_key(*other)
+                    && !self.lacking.contains_key(&incident)
             });
             if self.due.contains(&named) && others.any(|(_, cases)| cases.contains_key(&named)) {
                 return Err(format!("the outage of {} has a second incident", named.1));
@@ -175,6 +176,7 @@ impl AlertOracle {
                 return Err(format!("{key} {id} still fires {limit:?} after its outages ended"));
             }
         }
+        self.check_critical(is_late)?;
         let is_named = |case: &Case| self.firing.values().any(|cases| cases.contains_key(case));
         match self.due.iter().find(|due| !is_named(due) && !is_named(&case(&due.0, ANY))) {
             Some((key, name)) => {
@@ -182,6 +184,20 @@ impl AlertOracle {
             }
             None => Ok(newly_due),
         }
+    }
+
+    /// A host can leave a critical incident unannounced, and begin another. But if all hosts have done so, the first
+    /// incident has ended, and its resolution is late.
+    fn check_critical(&self, is_late: impl Fn(Duration) -> bool) -> Result<(), String> {
+        let mut seen: BTreeSet<Vec<&str>> = BTreeSet::new();
+        for (incident, arrived_at) in &self.lacking {
+            let Some(cases) = self.firing.get(incident) else { continue };
+            let hosts: Vec<&str> = cases.keys().map(|case| case.1.as_str()).collect();
+            if is_late(*arrived_at) && !hosts.contains(&ANY) && !seen.insert(hosts.clone()) {
+                return Err(format!("the outage of {hosts:?} has a second critical incident"));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -240,6 +256,33 @@ mod tests {
         oracle.take(&Alert { ended_at, ..critical }, LIMIT * 3).unwrap();
         assert_eq!(oracle.judge(outages.clone(), LIMIT * 4, times()), Ok(0));
         assert!(oracle.judge(outages, LIMIT * 6, times()).is_err());
+    }
+
+    #[test]
+    fn a_second_critical_incident_needs_the_end_of_the_first_or_another_host_in_it() {
+        let judged = |first: &[&str], is_resolved: bool| {
+            let (mut oracle, mut outages) = (AlertOracle::default(), Outages::default());
+            for host in first {
+                outages.add(HOSTS, host, true);
+            }
+            let alert = |incident: &str, hosts: &[&str]| Alert {
+                incident: incident.to_owned(),
+                examples: hosts.iter().map(|host| (*host).to_owned()).collect(),
+                severity: AlertSeverity::Critical,
+                ..Alert::new(HOSTS, AlertHealth::Failing, Timestamp(0))
+            };
+            oracle.take(&alert("a", first), LIMIT).unwrap();
+            oracle.take(&alert("b", &["h1"]), LIMIT * 3).unwrap();
+            oracle.judge(outages.clone(), LIMIT * 3, Duration::ZERO..LIMIT).unwrap();
+            if is_resolved {
+                let ended = Alert { ended_at: Some(Timestamp(1)), ..alert("a", first) };
+                oracle.take(&ended, LIMIT * 3).unwrap();
+            }
+            oracle.judge(outages, LIMIT * 5, Duration::ZERO..LIMIT)
+        };
+        assert!(judged(&["h1"], false).unwrap_err().contains("a second critical incident"));
+        judged(&["h1"], true).unwrap();
+        judged(&["h1", "h2"], false).unwrap();
     }
 
     #[test]
