@@ -51,17 +51,23 @@ impl Decision<'_> {
             return Ok(None);
         }
         let (host, candidates) = (&row.meta.name, self.state.candidates_for(tenant, row));
+        let remedy = format!(
+            "compare the codes in `muster get hosts`, and run `muster host approve MACHINE --as {host}`"
+        );
         match candidates.as_slice() {
             [] => Ok(None),
+            // The barred machine has the host's name and identifiers, and may still have a token.
+            [only] if row.is_waiting_for_machine() => {
+                let machine = &only.meta.name;
+                let message = format!("{machine} may be the barred machine of host {host}");
+                Err(refusal("host", message, remedy))
+            }
             [only] => Ok(Some(Host::clone(only))),
             [first, second, ..] => {
                 let (number, first, second) =
                     (candidates.len(), &first.meta.name, &second.meta.name);
                 let message = format!(
                     "{number} machines ask to be host {host}, such as {first} and {second}"
-                );
-                let remedy = format!(
-                    "compare their codes in `muster get hosts`, and run `muster host approve MACHINE --as {host}`"
                 );
                 Err(refusal("host", message, remedy))
             }

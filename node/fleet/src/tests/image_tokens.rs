@@ -56,12 +56,16 @@ impl Fleet {
 
     /// Answers a machine with the hostname `box` as a node does.
     fn ask_to_join(&mut self, key: u8, serial: &str) -> String {
+        self.ask_to_join_as("box", key, serial)
+    }
+
+    fn ask_to_join_as(&mut self, hostname: &str, key: u8, serial: &str) -> String {
         let (tenant, token, rules) = (name("acme"), name("image"), rules());
         let source = Some([192, 0, 2, 7].into());
         let request = JoinRequest { token: &token, rules: &rules, source, time: self.now };
         let machine = MachineId { serial: serial.to_owned(), uuid: String::new() };
         let decision =
-            self.state.admission(&tenant, &rules, (&name("box"), Digest([key; 32])), &machine);
+            self.state.admission(&tenant, &rules, (&name(hostname), Digest([key; 32])), &machine);
         let (command, host) = match decision.unwrap() {
             JoinDecision::Joins(host) => {
                 assert!(self.spends_image_token(host.as_str(), key), "{host}");
@@ -91,11 +95,11 @@ impl Fleet {
         outcome.result.err().map(|rejection| rejection.message)
     }
 
-    fn replace_by_machine(&mut self, host: &str, machine: &str) {
+    fn replace_by_machine(&mut self, host: &str, machine: Option<&str>) {
         let request = ReplaceHost {
             tenant: name("acme"),
             host: name(host),
-            spare: Some(name(machine)),
+            spare: machine.map(name),
             empty: Vec::new(),
             overwrite: false,
             allow_newer: false,
@@ -156,7 +160,7 @@ fn only_the_last_chosen_machine_replaces_a_dead_one() {
     fleet.lose("h01", 60_000);
     for (key, serial) in [(0xa1, "SN-001"), (0xa2, "SN-002")] {
         let machine = fleet.ask_to_join(key, serial);
-        fleet.replace_by_machine("h01", &machine);
+        fleet.replace_by_machine("h01", Some(machine.as_str()));
         assert!(!fleet.has_row(&machine));
     }
     assert!(!fleet.spends_image_token("h01", 0xa1));
@@ -166,6 +170,18 @@ fn only_the_last_chosen_machine_replaces_a_dead_one() {
     let (agent_key, profile) = (Digest([0xa2; 32]), Box::new(profile()));
     fleet.must(Caller::Node(node), Command::ConnectHost { tenant, host, node, agent_key, profile });
     assert_eq!(fleet.state.cluster_of(&fleet.tenant, &name("h01")), Some(&name("c01")));
+}
+
+#[test]
+fn hostname_does_not_bring_a_barred_machine_back() {
+    let mut fleet = Fleet::with_image();
+    fleet.lose("h01", 60_000);
+    fleet.replace_by_machine("h01", None);
+    let machine = fleet.ask_to_join_as("h01", 0xa1, "");
+    assert!(fleet.approve_machine("h01", None).unwrap().contains("may be the barred machine"));
+    assert_eq!(fleet.ask_to_join_as("h01", 0xa1, ""), machine);
+    assert_eq!(fleet.approve_machine(&machine, Some("h01")), None);
+    assert_eq!(fleet.ask_to_join_as("h01", 0xa1, ""), "joins as h01");
 }
 
 #[test]
