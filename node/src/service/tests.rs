@@ -6,6 +6,7 @@ mod fleets;
 mod guarantees;
 mod limits;
 mod renewal;
+mod waiting;
 
 use crate::tests::node::{TestNode, deployment_of};
 use api::v1;

@@ -2,7 +2,9 @@
 
 use super::Enrol;
 use api::{reason::WAITING_FOR_APPROVAL, v1};
-use model::{Caller, Class, Digest, JoinDecision, JoinRequest, MachineId, Name, TokenKind};
+use model::{
+    Caller, Class, Digest, JoinDecision, JoinRequest, MachineId, Name, TokenKind, rejection::Code,
+};
 use node_core::{
     access::AuthorizedCall,
     grpc_status::{rejected, rejection},
@@ -28,6 +30,10 @@ impl Enrol {
         else {
             return Ok(asked);
         };
+        // Spares keep asking with it, and each rejection by the log would be a write.
+        if *rules.for_image && token.expires_at <= now {
+            return Err(rejected(Code::TokenExpired.reject("the token has expired").at("token")));
+        }
         let machine = machine_of(&call.request);
         let request = JoinRequest { token: &token.meta.name, rules, source, time: now };
         let caller = Caller::Node(self.0.node_id);
