@@ -19,8 +19,12 @@ pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 
 pub(crate) const CHUNK_BYTES: usize = 1 << 16;
 
-/// The payload type of the script's signature. It keeps a line from running any other signed statement.
-const PAYLOAD_TYPE: &str = "muster-install";
+/// The start of the payload type of the script's signature. It keeps a line from running any other signed statement.
+const PAYLOAD_TYPE: &str = "muster-install/";
+
+/// Each run of a line chooses a nonce, which ends the payload type. Otherwise the network could replay an earlier
+/// script, with programs that an admin has withdrawn.
+const NONCE_BYTES: usize = 16;
 
 const UNVERIFIED: &str = "error: the install script has changed, and openssl is missing or rejects its signature: print a new line with muster host add";
 
@@ -72,14 +76,22 @@ async fn script_text(artifacts: &Artifacts) -> Result<String, Status> {
     Ok(text)
 }
 
-/// The script as the web port serves it.
-pub(crate) async fn signed_script(artifacts: &Artifacts) -> Result<String, Status> {
-    signed(&script_text(artifacts).await?, &artifacts.context().authority)
+/// The script as the web port serves it for the query of a URL.
+pub(crate) async fn signed_script(artifacts: &Artifacts, query: &str) -> Result<String, Status> {
+    signed(&script_text(artifacts).await?, nonce_in(query), &artifacts.context().authority)
+}
+
+/// Empty unless the query has a well-formed one, so that a caller chooses no other signed text.
+fn nonce_in(query: &str) -> &str {
+    let is_nonce = |text: &&str| {
+        text.len() == 2 * NONCE_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
+    query.split('&').find_map(|pair| pair.strip_prefix("nonce=")).filter(is_nonce).unwrap_or("")
 }
 
 /// Appends the signature as a comment. A second download could reach another node, with another script.
-fn signed(script: &str, authority: &Authority) -> Result<String, Status> {
-    let signature = authority.sign_statement(PAYLOAD_TYPE, script);
+fn signed(script: &str, nonce: &str, authority: &Authority) -> Result<String, Status> {
+    let signature = authority.sign_statement(&format!("{PAYLOAD_TYPE}{nonce}"), script);
     let signature = signature.map_err(|error| Status::internal(error.to_string()))?;
     Ok(format!("{script}# {}\n", STANDARD.encode(signature)))
 }
@@ -116,17 +128,18 @@ fn quoted(word: &str) -> String {
 /// It checks no certificate, so it works with any proxy and any clock. The hash proves the present script, also on
 /// a minimal system without `openssl`. The authority's key, which never changes, proves every later one.
 fn download_command(url: &str, script: &str, authority: &Authority) -> String {
-    let url = quoted(&format!("{url}/install.sh"));
+    let url = quoted(&format!("{url}/install.sh")) + "\"?nonce=$n\"";
     let sha256 = artifact::Digest::of(script.as_bytes()).to_hex();
     let key = STANDARD.encode(authority.public_key());
-    let type_bytes = PAYLOAD_TYPE.len();
+    let type_bytes = PAYLOAD_TYPE.len() + 2 * NONCE_BYTES;
     format!(
-        "f=$(mktemp) && for try in 1 2 3; do curl -fsSgk --connect-timeout 30 -y 30 -o \"$f\" {url} \
+        "f=$(mktemp) && n=$(od -An -v -N{NONCE_BYTES} -tx1 /dev/urandom | tr -d ' ') \
+         && for try in 1 2 3; do curl -fsSgk --connect-timeout 30 -y 30 -o \"$f\" {url} \
          || {WGET_PROXY} wget -qO \"$f\" -t 1 -T 30 --no-check-certificate {url} && break; done \
          && s=$(sed -n '$s/^# //p' \"$f\") && sed -i '$d' \"$f\" \
          && {{ echo \"{sha256}  $f\" | sha256sum -c --status \
          || {{ d=$(mktemp -d) && echo {key} | base64 -d >\"$d/key\" && echo \"$s\" | base64 -d >\"$d/sig\" \
-         && printf 'DSSEv1 {type_bytes} {PAYLOAD_TYPE} %s ' \"$(wc -c <\"$f\")\" | cat - \"$f\" \
+         && printf 'DSSEv1 {type_bytes} {PAYLOAD_TYPE}%s %s ' \"$n\" \"$(wc -c <\"$f\")\" | cat - \"$f\" \
          | openssl dgst -sha256 -keyform DER -verify \"$d/key\" -signature \"$d/sig\" >/dev/null; }} \
          || {{ echo '{UNVERIFIED}' >&2; false; }}; }}"
     )

@@ -132,7 +132,8 @@ impl Web {
             (&Method::GET, "/openapi.json") => self.rest.openapi(),
             (&Method::GET, "/schema.json") => self.rest.manifest_schema(),
             (&Method::GET, "/install.sh") => {
-                install::script(&self.artifacts).await.unwrap_or_else(rest::error)
+                let query = head.uri.query().unwrap_or_default();
+                install::script(&self.artifacts, query).await.unwrap_or_else(rest::error)
             }
             (&Method::GET, "/install/muster") => {
                 install::own_program().await.unwrap_or_else(rest::error)

@@ -1,6 +1,6 @@
 //! The install script in a folder of its own, with stand-ins for `curl` and for the programs that would change a machine.
 
-use super::{PAYLOAD_TYPE, STANDARD, download_command, signed, user_data};
+use super::{PAYLOAD_TYPE, STANDARD, download_command, nonce_in, signed, user_data};
 use base64::Engine;
 use identity::{Authority, AuthorityConfig, SystemEntropy};
 use std::{
@@ -14,7 +14,7 @@ use std::{
 const CURL: &str = r#"for url; do [ "${last-}" != -o ] || out=$url; last=$url; done
     echo "$url" >>asked
     [ ! -e offline ] || exit 7
-    case $url in */install.sh) exec cp signed "$out" ;; esac
+    case $url in */install.sh\?*) exec cp signed "$out" ;; esac
     [ ! -e once ] || mv once offline
     offset=${url##*/}
     tail -c +$((${offset%.gz} + 1)) served >rest
@@ -206,20 +206,27 @@ fn line_runs_its_own_script_and_later_ones_of_its_authority_only() {
         assert_eq!(output.status.success(), !output.stdout.is_empty(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
-    let later = signed("echo later\n", &ours).unwrap();
+    assert_eq!(printed(""), "");
+    let asked = machine.read("asked");
+    let nonce = nonce_in(asked.trim().split_once('?').unwrap().1);
+    assert!(!nonce.is_empty() && nonce_in(&format!("nonce={nonce}0")).is_empty(), "{asked}");
+    let later = signed("echo later\n", nonce, &ours).unwrap();
+    assert_eq!(printed(&later), "", "the answer to an earlier run is a replay");
+    machine.add_program("od", &format!("echo {nonce}"));
     assert_eq!(printed(&later), "later\n");
-    let statement = ours.sign_statement(&PAYLOAD_TYPE.to_uppercase(), "echo other\n").unwrap();
+    let other_type = format!("{}{nonce}", PAYLOAD_TYPE.to_uppercase());
+    let statement = ours.sign_statement(&other_type, "echo other\n").unwrap();
     for wrong in [
         later.replace("echo later", "echo other"),
         format!("{later}echo other\n"),
-        signed("echo other\n", &authority()).unwrap(),
+        signed("echo other\n", nonce, &authority()).unwrap(),
         format!("echo other\n# {}\n", STANDARD.encode(statement)),
-        String::new(),
+        signed("echo other\n", "", &ours).unwrap(),
     ] {
         assert_eq!(printed(&wrong), "", "{wrong}");
     }
     machine.add_program("openssl", "exit 127");
-    assert_eq!(printed(&signed("echo first\n", &ours).unwrap()), "first\n");
+    assert_eq!(printed(&signed("echo first\n", "", &ours).unwrap()), "first\n");
     assert_eq!(printed(&later), "");
 }
 
@@ -242,7 +249,7 @@ fn first_boot_fails_until_the_network_is_up_and_spares_a_host() {
     let (machine, ours) = (Machine::new(), authority());
     let at = |name: &str| machine.0.path().join(name);
     let script = machine.read("install.sh");
-    fs::write(at("signed"), signed(&script, &ours).unwrap()).unwrap();
+    fs::write(at("signed"), signed(&script, "", &ours).unwrap()).unwrap();
     let download = download_command("https://muster.invalid", &script, &ours);
     let data = user_data(&format!("{download} && sh \"$f\" url servers --for-image"));
     let (_, rest) = data.split_once("content: |\n").unwrap();

@@ -18,8 +18,8 @@ use std::{path::Path, sync::Arc};
 use tokio::io::AsyncReadExt;
 use tonic::Status;
 
-pub(super) async fn script(artifacts: &Artifacts) -> Result<Response<Body>, Status> {
-    Ok(Response::new(full(signed_script(artifacts).await?)))
+pub(super) async fn script(artifacts: &Artifacts, query: &str) -> Result<Response<Body>, Status> {
+    Ok(Response::new(full(signed_script(artifacts, query).await?)))
 }
 
 /// Answers `SHA256` with a program, and `SHA256/OFFSET.gz` with its bytes from that offset on, compressed.
