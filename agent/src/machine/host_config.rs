@@ -11,9 +11,12 @@ pub(super) use change::Change;
 pub use trial::recover_config;
 pub(super) use trial::{ConfigTrial, Phase, Reboot, UNDOS_MAX};
 
-use crate::{config::ManagedSettings, host_files::load_intact};
+use crate::{
+    config::ManagedSettings,
+    host_files::{Unusable, load},
+};
 use files::Entry;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     collections::BTreeMap,
     fs::DirBuilder,
@@ -24,6 +27,8 @@ use std::{
 use storage::Replacement;
 
 const HELD: &str = "held.json";
+/// The extension of the second copy of a record.
+const COPY: &str = "copy";
 
 /// One configuration, as this host has it. Other releases read it too, so fields are optional.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,17 +63,39 @@ pub(crate) fn used_path(data: &Path) -> PathBuf {
     data.join("used")
 }
 
+/// Writes a record twice: a host that loses its proxy, or its way back, cannot ask the control plane for them.
 fn save(data: &Path, name: &str, record: &impl Serialize) -> io::Result<()> {
     let path = record_path(data, name);
     DirBuilder::new().recursive(true).mode(0o700).create(data.join("config"))?;
     files::sync_parent(&data.join("config"))?;
     let text = serde_json::to_vec_pretty(record)?;
-    Replacement::via(path.with_extension("new"), &path, 0o600)?.with(text)?.commit()
+    let write = |file: &Path| -> io::Result<()> {
+        Replacement::via(path.with_extension("new"), file, 0o600)?.with(&text)?.commit()
+    };
+    write(&path)?;
+    if let Err(error) = write(&path.with_extension(COPY)) {
+        tracing::warn!(%error, "could not write the second copy of {}", path.display());
+    }
+    Ok(())
 }
 
-/// The committed configurations. A damaged record has none, so the control plane orders them again.
+/// Returns `None` if the record is missing, or both copies are damaged.
+fn read<T: DeserializeOwned>(data: &Path, name: &str) -> io::Result<Option<T>> {
+    let path = record_path(data, name);
+    let unusable = match load::<T>(&path) {
+        Ok(record) => return Ok(Some(record)),
+        Err(Unusable::Missing) => return Ok(None),
+        Err(unusable) => unusable,
+    };
+    match (load::<T>(&path.with_extension(COPY)), unusable) {
+        (Err(_), Unusable::Unreadable(error)) => Err(error),
+        (copy, _) => Ok(copy.ok()),
+    }
+}
+
+/// The committed configurations. A lost record has none, so the control plane orders them again.
 fn held(data: &Path) -> io::Result<Held> {
-    load_intact(&record_path(data, HELD)).map(Option::unwrap_or_default)
+    read::<Held>(data, HELD).map(Option::unwrap_or_default)
 }
 
 /// Commits a configuration, or its removal.

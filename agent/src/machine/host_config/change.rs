@@ -138,6 +138,9 @@ impl Change {
         let failed = |path: &Path, error: io::Error| {
             format!("it could not write {}: {error}", path.display())
         };
+        for (path, entry) in &self.trial.before {
+            entry.keep(path).map_err(|error| failed(path, error))?;
+        }
         for folder in &self.trial.folders {
             files::create_folder(folder).map_err(|error| failed(folder, error))?;
         }

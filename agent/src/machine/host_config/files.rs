@@ -61,12 +61,11 @@ impl Entry {
 
     /// Gives a path this state atomically and durably. A link is replaced, not followed.
     pub(super) fn write(&self, path: &Path) -> io::Result<()> {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let temporary = path.with_file_name(format!(".{name:.50}.muster-new"));
+        let temporary = beside(path, "new");
         // A power cut may have left it.
         drop(fs::remove_file(&temporary));
         // The revert of a write that has failed must not fail for the same reason.
-        if Self::read(path).is_ok_and(|present| present == *self) {
+        if self.is_at(path) {
             return Ok(());
         }
         match self {
@@ -85,6 +84,29 @@ impl Entry {
         }
         sync_parent(path)
     }
+
+    fn is_at(&self, path: &Path) -> bool {
+        Self::read(path).is_ok_and(|present| present == *self)
+    }
+
+    /// Keeps this state beside a path, so that [`Self::restore`] needs no free space. `Absent` removes a kept one.
+    pub(super) fn keep(&self, path: &Path) -> io::Result<()> {
+        self.write(&beside(path, "old"))
+    }
+
+    pub(super) fn restore(&self, path: &Path) -> io::Result<()> {
+        let kept = beside(path, "old");
+        if self.is_at(&kept) && !self.is_at(path) && fs::rename(&kept, path).is_ok() {
+            return sync_parent(path);
+        }
+        self.write(path)
+    }
+}
+
+/// A hidden name, because programs that read a whole folder of settings skip those.
+fn beside(path: &Path, kind: &str) -> PathBuf {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    path.with_file_name(format!(".{name:.50}.muster-{kind}"))
 }
 
 pub(super) fn sync_parent(path: &Path) -> io::Result<()> {

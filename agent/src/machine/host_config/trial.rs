@@ -1,7 +1,7 @@
 //! The record of a change that is not committed. It is saved before the first file changes, and deleted last.
 
-use super::{HeldConfig, files::Entry, held, record_path};
-use crate::{config::MachineConfig, host_files::load};
+use super::{COPY, HeldConfig, files::Entry, held, record_path};
+use crate::config::MachineConfig;
 use guard::files::{boottime_ms, removed};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -54,6 +54,8 @@ pub(crate) struct ConfigTrial {
     pub(crate) boot_id: String,
     /// The end of the trial, in ms since that boot.
     pub(crate) until_ms: u64,
+    /// The time since that boot, in ms, by which a new proxy has to work, so that a revert saves the `stop` jobs.
+    pub(crate) contact_until_ms: Option<u64>,
     /// Whether another new connection is needed, because a reload may act late.
     pub(crate) reconnects: bool,
     pub(crate) reboot: Reboot,
@@ -69,15 +71,19 @@ pub(crate) struct ConfigTrial {
 
 impl ConfigTrial {
     pub(crate) fn load(data: &Path) -> Option<Self> {
-        load(&record_path(data, FILE)).ok()
+        super::read::<Self>(data, FILE).ok().flatten()
     }
 
     pub(crate) fn save(&self, data: &Path) -> io::Result<()> {
         super::save(data, FILE, self)
     }
 
-    pub(crate) fn end(data: &Path) -> io::Result<()> {
+    pub(crate) fn end(&self, data: &Path) -> io::Result<()> {
+        for path in self.before.keys() {
+            drop(Entry::Absent.keep(path));
+        }
         let path = record_path(data, FILE);
+        drop(fs::remove_file(path.with_extension(COPY)));
         removed(fs::remove_file(&path)).and_then(|()| super::files::sync_parent(&path))
     }
 
@@ -102,7 +108,7 @@ impl ConfigTrial {
     pub(crate) fn restore(&self) -> Result<(), String> {
         let mut result = Ok(());
         for (path, entry) in &self.before {
-            let written = entry.write(path);
+            let written = entry.restore(path);
             result = result.and(written.map_err(|error| format!("{}: {error}", path.display())));
         }
         for folder in self.folders.iter().rev() {

@@ -18,7 +18,7 @@ use crate::{
 use api::v1::{self, HostRunState};
 use guard::files::boottime_ms;
 use std::{io, time::Duration};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The time for contact and jobs to be back, in ms. After a reboot it is `host.reboot_ms`.
 const TRIAL_MS: u64 = 120_000;
@@ -26,6 +26,10 @@ const TRIAL_MS: u64 = 120_000;
 const HOLD: Duration = Duration::from_secs(10);
 const RELOAD_LIMIT: Duration = Duration::from_secs(60);
 const RESTORE_EVERY: Duration = Duration::from_secs(60);
+const PROXY_KEYS: [&str; 2] = ["network.proxy", "network.no_proxy"];
+
+const NO_CONTACT_IN_LEASE: &str =
+    "it had no contact with the control plane in time to keep its stop jobs running";
 
 /// Names of problems of the host.
 const EDITED: &str = "a configured file was edited";
@@ -105,6 +109,7 @@ impl OperationRunner {
         self.begin(journal.id, 0, "writing files").await?;
         // The waits may have been long.
         change = self.change_for(&order)?;
+        change.trial.contact_until_ms = self.contact_deadline(&change);
         let trial = &mut change.trial;
         (trial.run, trial.boot_id) = (journal.id, self.boot_id()?);
         trial.ready.clone_from(&self.situation.borrow().ready);
@@ -118,6 +123,16 @@ impl OperationRunner {
             self.revert(change.trial, Next::Restart).await;
         }
         Ok(None)
+    }
+
+    /// As in an upgrade, half of the lease is left for the way back. A reload or a reboot may need longer than any lease.
+    fn contact_deadline(&self, change: &Change) -> Option<u64> {
+        let (before, after) =
+            (host_config::managed_settings(&self.data).settings, &change.settings.settings);
+        let has_new_proxy = PROXY_KEYS.into_iter().any(|key| before.get(key) != after.get(key));
+        let is_quick = change.reload.is_empty() && change.trial.reboot == Reboot::No;
+        let left = self.situation.borrow().lease_left_ms?;
+        (has_new_proxy && is_quick).then(|| boottime_ms().saturating_add(left / 2))
     }
 
     async fn apply(&self, change: &mut Change) -> Result<(), String> {
@@ -173,6 +188,13 @@ impl OperationRunner {
                 return self.reboot_for(trial).await.map(|()| Next::Restart);
             }
             self.report(trial.run, HostRunState::Running, "on trial");
+            if let Some(until_ms) = trial.contact_until_ms {
+                let left = Duration::from_millis(until_ms.saturating_sub(boottime_ms()));
+                let mut situation = self.situation.clone();
+                if timeout(left, situation.wait_for(|now| now.in_contact)).await.is_err() {
+                    return Err(NO_CONTACT_IN_LEASE.to_owned());
+                }
+            }
             let left = Duration::from_millis(trial.until_ms.saturating_sub(boottime_ms()));
             let ready = trial.ready.clone();
             self.steady(&move |job: &str| ready.contains(job), left, HOLD).await?;
@@ -183,7 +205,7 @@ impl OperationRunner {
             host_config::hold(&self.data, &trial.name, trial.next.as_ref()).map_err(unrecorded)?;
         }
         let text = if trial.next.is_some() { "configured" } else { "removed" };
-        self.end_config_trial(trial.run, OperationResult::Succeeded(text.to_owned()));
+        self.end_config_trial(trial, OperationResult::Succeeded(text.to_owned()));
         Ok(Next::GoOn)
     }
 
@@ -235,23 +257,23 @@ impl OperationRunner {
         if trial.reboot == Reboot::Done && self.boot_id().is_ok_and(|now| now == trial.boot_id) {
             // With an outdated record the machine would reboot forever.
             if trial.save(&self.data).is_err() {
-                self.end_config_trial(trial.run, OperationResult::Failed(text.clone()));
+                self.end_config_trial(&trial, OperationResult::Failed(text.clone()));
             }
             match self.reboot_for(&trial).await {
                 Ok(()) => return Next::Restart,
                 Err(_) => text += "; the earlier files need a reboot, which has failed",
             }
         }
-        self.end_config_trial(trial.run, OperationResult::Failed(text));
+        self.end_config_trial(&trial, OperationResult::Failed(text));
         next
     }
 
-    fn end_config_trial(&self, run: u64, ending: OperationResult) {
-        let mut journal = OperationJournal::of(&self.data, run);
+    fn end_config_trial(&self, trial: &ConfigTrial, ending: OperationResult) {
+        let mut journal = OperationJournal::of(&self.data, trial.run);
         (journal.has_begun, journal.ending) = (true, Some(ending));
         let saved = journal.save(&self.data);
         // On a full disk the end of the trial makes room.
-        let ended = ConfigTrial::end(&self.data);
+        let ended = trial.end(&self.data);
         if let Err(error) = saved.or_else(|_| journal.save(&self.data)).and(ended) {
             tracing::warn!(%error, "could not record the result of a configuration");
         }

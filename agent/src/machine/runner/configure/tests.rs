@@ -1,5 +1,7 @@
 //! Changes of files in a temporary folder. The file `boot` stands for the boot, and `calls` lists the commands.
 
+mod way_back;
+
 use crate::{
     AgentConfig,
     config::{MachineConfig, ManagedSettings},
@@ -26,6 +28,7 @@ struct Machine {
     run: u64,
     order: HostConfigOrder,
     in_contact: bool,
+    lease_left_ms: Option<u64>,
     ready: BTreeSet<String>,
     unready: BTreeSet<String>,
     /// Time is simulated from the report with this text.
@@ -59,6 +62,7 @@ impl Machine {
             run: 0,
             order: HostConfigOrder::default(),
             in_contact: true,
+            lease_left_ms: None,
             ready: BTreeSet::new(),
             unready: BTreeSet::new(),
             hurries_at: "on trial",
@@ -107,7 +111,7 @@ impl Machine {
         link.situation.send_modify(|now| {
             (now.order, now.in_contact) = (self.in_contact.then_some(order), self.in_contact);
             (now.ready, now.unready) = (self.ready.clone(), self.unready.clone());
-            now.config = Some(self.order.clone());
+            (now.config, now.lease_left_ms) = (Some(self.order.clone()), self.lease_left_ms);
         });
         let mut runner = runner.with_layer(&self.config);
         let mut work = Box::pin(runner.follow_orders());
@@ -281,16 +285,6 @@ async fn revert_that_fails_for_one_file_reloads_the_others() {
     fs::write(machine.path("boot"), "another").unwrap();
     assert!(machine.finish().await.contains("cannot be reverted"));
     assert_eq!([machine.read("old"), machine.calls()], ["original", "1 1"]);
-}
-
-#[tokio::test]
-async fn damaged_trial_fails_its_run() {
-    let mut machine = Machine::new();
-    machine.order("1", &ALL);
-    assert_eq!(machine.start().await, None);
-    fs::write(machine.path("data/config/trial.json"), "{").unwrap();
-    assert_eq!(machine.finish().await, "the record of its trial was lost");
-    assert_eq!((machine.stamp(), machine.setting()), (None, None));
 }
 
 #[tokio::test]
