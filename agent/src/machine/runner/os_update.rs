@@ -24,6 +24,11 @@ const NAMED_MAX: usize = 3;
 
 /// The value of a command's setting that names the built-in way.
 const APT: &str = "apt";
+/// The packaged commands of release 0.17. They fail beside another apt, and let old kernels fill `/boot`.
+const PACKAGED_CHECK: &str = r#"apt-get update -qq --error-on=any && plan=$(apt-get -s -f upgrade --with-new-pkgs) && echo "$plan" | awk '$1 == "Inst" { print $2 }'"#;
+const PACKAGED_UPDATE: &str = "export DEBIAN_FRONTEND=noninteractive; dpkg --force-confold --configure -a; \
+    apt-get update -qq --error-on=any && apt-get -y -f -o DPkg::Lock::Timeout=600 \
+    -o Dpkg::Options::=--force-confold upgrade --with-new-pkgs";
 const SCRIPT: &str = include_str!("os_update/debian.sh");
 
 /// Fills in the commands of the operations that are allowed without one.
@@ -34,10 +39,11 @@ pub(super) fn use_built_in_commands(config: &mut MachineConfig) {
     }
     let uses_apt =
         config.update_command == APT || config.allow_os_update && config.update_command.is_empty();
-    if uses_apt {
+    if uses_apt || config.update_command == PACKAGED_UPDATE {
         config.update_command = call("install_updates");
     }
-    if config.check_command == APT || uses_apt && config.check_command.is_empty() {
+    let names_apt = [APT, PACKAGED_CHECK].contains(&config.check_command.as_str());
+    if names_apt || uses_apt && config.check_command.is_empty() {
         config.check_command = call("list_updates");
     }
 }
@@ -52,8 +58,9 @@ pub(super) fn correct_commands(config: &mut MachineConfig) -> Option<(&'static s
         }
     }
     is_outdated.then(|| {
-        let text = "they cannot repair an interrupted dpkg: replace check_command and update_command \
-            in /etc/muster/agent.toml with allow_os_update = true, and restart the agent";
+        // The installed program reads that file first. It may be an earlier one, which rejects a new key.
+        let text = "they cannot repair an interrupted dpkg: set check_command and update_command \
+            in /etc/muster/agent.toml to \"apt\", and restart the agent";
         (OUTDATED, text.to_owned())
     })
 }

@@ -144,6 +144,11 @@ fn built_in_commands_need_consent_and_yield_to_typed_ones() {
         (false, ["", ""], ["", "", ""]),
         (true, ["", ""], ["reboot_machine", "install_updates", "list_updates"]),
         (false, ["apt", "apt"], ["", "install_updates", "list_updates"]),
+        (
+            false,
+            [super::PACKAGED_UPDATE, super::PACKAGED_CHECK],
+            ["", "install_updates", "list_updates"],
+        ),
         (true, ["", "mine"], ["reboot_machine", "install_updates", "mine"]),
         (true, ["dnf upgrade", ""], ["reboot_machine", "dnf upgrade", ""]),
     ] {
