@@ -7,6 +7,7 @@ use crate::{
 use model::{Caller, Command, Component, HostProfile, Name, State};
 
 /// Changes one fact of a host. `consent acme/h1 [new]` reports its consent, and `stamp acme/h1` commits its present order.
+/// With `config=NAME as=STAMP`, it reports that stamp.
 pub(crate) fn report(
     world: &ScriptRunner,
     words: &mut ScriptWords,
@@ -21,11 +22,14 @@ pub(crate) fn report(
         facts.components.retain(|part| part.kind != kind);
         facts.components.push(Component { kind, name, detail: String::new() });
     } else {
-        let order = world.state.config_order(&tenant, row).ok_or("no order")?;
-        let (kind, name) = (Component::CONFIG.to_owned(), order.name.to_string());
+        let order = world.state.config_order(&tenant, row);
+        let ordered = order.map(|order| (order.name.to_string(), order.stamp));
+        let given = words.take("config").zip(words.take("as"));
+        let (name, stamp) = given.or(ordered).ok_or("no order")?;
+        let kind = Component::CONFIG.to_owned();
         facts.components.retain(|part| part.kind != kind || part.name != name);
-        if !order.stamp.is_empty() {
-            facts.components.push(Component { kind, name, detail: order.stamp });
+        if !stamp.is_empty() {
+            facts.components.push(Component { kind, name, detail: stamp });
         }
     }
     let profile = Box::new(HostProfile {

@@ -3,10 +3,12 @@
 //! Each becomes a value of the deployment's secret. The variable of an argument belongs to the package, as the argument does.
 
 mod files;
+mod host_config;
 mod manifests;
 pub mod values;
 
 pub use files::in_shipped_file;
+pub use host_config::check_host_config;
 pub(crate) use manifests::with_moved_words;
 pub use manifests::{has_passwords, hide_in_change, is_temporary, replacement};
 

@@ -38,6 +38,10 @@ impl Decision<'_> {
         let (site, zone) = (site.cloned(), zone.cloned());
         self.emit(Event::HostApplied { tenant: tenant.clone(), written, site, zone });
         self.inherit(tenant, std::slice::from_ref(&draft.name))?;
+        if let Some(before) = before.as_ref().filter(|row| row.is_managed()) {
+            let had = self.state.configured_grants(tenant, before);
+            self.check_gained_grants(tenant, self.need_host(tenant, &draft.name)?, &had)?;
+        }
         done(resource, true)
     }
 

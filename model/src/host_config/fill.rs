@@ -124,11 +124,15 @@ impl<'a> Stamper<'a> {
     }
 }
 
+/// The revision of the version from which a stamp was made.
+pub(super) fn revision_of(stamp: &str) -> Option<u64> {
+    stamp.split_once('-')?.0.parse().ok()
+}
+
 impl ConfigVersion {
     /// Whether a stamp is of this version, with whatever values.
     pub(super) fn has_stamp(&self, stamp: &str) -> bool {
-        let revision = stamp.split_once('-').and_then(|(start, _)| start.parse::<u64>().ok());
-        revision == Some(self.revision.0)
+        revision_of(stamp) == Some(self.revision.0)
     }
 }
 

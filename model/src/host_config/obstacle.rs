@@ -59,6 +59,10 @@ impl State {
 impl ConfigView<'_> {
     /// The reason why a host that is due cannot begin, apart from its contact, its windows and its cluster.
     pub(crate) fn obstacle(&self, host: &Host) -> Option<String> {
+        if self.is_ahead_of_backup(host) {
+            let text = "it was configured after the backup of the control plane: repeat the lost change, or change the configuration";
+            return Some(text.to_owned());
+        }
         let of_content = self.version_for(host).and_then(|version| {
             self.missing_label(host, version)
                 .or_else(|| self.conflict(host, &version.content))

@@ -1,10 +1,14 @@
 //! The next steps of a configuration's operation: the hosts that need a run, and those that may begin out of turn.
 
-use super::{ConfigRollout, ConfigStanding, ConfigVersion, HostConfig, fill::Stamper};
+use super::{
+    ConfigRollout, ConfigStanding, ConfigVersion, HostConfig,
+    fill::{Stamper, revision_of},
+};
 use crate::{
     Host, HostRun, HostRunState, Maintenance, Name, Object, ObjectKind, ObjectSpec, Operation,
     State, Timestamp, Uid,
     infrastructure::{HostRunStep, is_recent, run_step},
+    limits::HOST_RUNS_MAX,
 };
 
 /// The least time between two runs on a host, so that a stamp which never arrives causes no tight loop.
@@ -40,6 +44,8 @@ pub(crate) struct ConfigView<'a> {
     pub(crate) operation: &'a Operation,
     pub(crate) rollout: &'a ConfigRollout,
     uid: Uid,
+    /// Whether it has not changed since the control plane was restored.
+    is_of_backup: bool,
     pub(super) stamper: Option<Stamper<'a>>,
 }
 
@@ -49,7 +55,8 @@ impl<'a> ConfigView<'a> {
         let ObjectSpec::Operation(operation) = &row.spec else { return None };
         let rollout = operation.config.as_deref()?;
         let stamper = rollout.current.as_ref().map(Stamper::new);
-        Some(Self { state, tenant, operation, rollout, uid: row.meta.uid, stamper })
+        let is_of_backup = row.meta.revision <= *state.globals.restored_at;
+        Some(Self { state, tenant, operation, rollout, uid: row.meta.uid, is_of_backup, stamper })
     }
 
     pub(crate) fn of_config(state: &'a State, tenant: &'a Name, config: &Name) -> Option<Self> {
@@ -87,6 +94,17 @@ impl<'a> ConfigView<'a> {
         wanted.as_deref() != host.config_stamp(&self.rollout.name)
     }
 
+    /// Whether a run would undo a change that a restore has lost: a later version, or the selection of this host.
+    pub(super) fn is_ahead_of_backup(&self, host: &Host) -> bool {
+        let stamp = host.config_stamp(&self.rollout.name).filter(|_| self.is_of_backup);
+        let Some(stamp) = stamp else { return false };
+        let operation = HostConfig::operation_name(&self.rollout.name);
+        // A full list may have dropped the run.
+        let may_have_run = host.runs.len() >= HOST_RUNS_MAX
+            || host.runs.iter().any(|run| run.operation == operation && run.id.0 > 0);
+        !may_have_run || revision_of(stamp).is_some_and(|revision| revision > self.uid.revision.0)
+    }
+
     pub(super) fn standing(&self, host: &Host) -> Option<ConfigStanding> {
         if !host.is_in_service() || !self.concerns(host) {
             return None;
@@ -114,7 +132,16 @@ impl<'a> ConfigView<'a> {
     /// The version that a new host gets out of turn, so that a slow or halted wave does not keep it from its jobs.
     fn proven_for(&self, host: &Host) -> Option<&'a ConfigVersion> {
         let is_new = host.awaits(&self.rollout.name) && host.failed_try(self.uid).is_none();
-        self.current_for(host).filter(|_| is_new).and_then(|_| self.proven())
+        let current = self.current_for(host).filter(|_| is_new)?;
+        // Its earlier machine may have been the only proof, and has taken the stamp with it.
+        let is_proof = |run: &HostRun| {
+            (run.uid, run.state) == (self.uid, HostRunState::Succeeded)
+                && run.check.as_ref().is_some_and(|check| check.had_jobs)
+        };
+        if host.runs.iter().any(is_proof) && !self.is_halted() {
+            return Some(current);
+        }
+        self.proven()
     }
 
     /// The version that the next run gives a host; `None` for a removal.

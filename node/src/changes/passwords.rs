@@ -6,10 +6,11 @@ use manifest::{
     Change, Present, Target,
     deploy::{
         Source,
-        passwords::{hide_in_change, is_temporary, parameters},
+        passwords::{check_host_config, hide_in_change, is_temporary, parameters},
     },
 };
 use model::{Name, Rejection};
+use node_core::grpc_status::rejected;
 use tonic::Status;
 
 /// The owner of the one secret of all temporary tasks, as nothing would delete a secret of each. A new password removes
@@ -25,6 +26,7 @@ pub(super) fn hide(
     change: &mut Change,
     is_offline: bool,
 ) -> Result<Option<Rejection>, Status> {
+    check_host_config(&change.document).map_err(rejected)?;
     let shared = is_temporary(&change.document).then_some(TEMPORARY_TASKS);
     let name = shared.or(target.resource.split('/').nth(3)).and_then(|name| Name::new(name).ok());
     let Some((tenant, name)) = api::resource::tenant(&target.resource).zip(name) else {

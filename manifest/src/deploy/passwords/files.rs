@@ -41,7 +41,7 @@ pub fn in_shipped_file<'a>(path: &'a str, text: &'a str) -> impl Iterator<Item =
 }
 
 /// The lines of the passwords in a YAML or JSON text. Their names may be on other lines, as in a list of variables.
-fn of_values(text: &str) -> Vec<String> {
+pub(super) fn of_values(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut store = |secret: Secret| {
         let value = String::from_utf8_lossy(&secret.value);

@@ -53,7 +53,7 @@ pub fn hide_in_change(
     result
 }
 
-/// Whether [`hide_in_change`] may find a password in a document.
+/// Whether [`hide_in_change`] or [`super::check_host_config`] may find a password in a document.
 pub fn has_passwords(document: &v1::Document) -> bool {
     if let Some(Draft::Deployment(v1::DeploymentDraft { spec: Some(spec), .. })) = &document.draft {
         let of_clusters = spec.on_clusters.iter().flat_map(|entry| &entry.parameters);
@@ -70,7 +70,9 @@ pub fn has_passwords(document: &v1::Document) -> bool {
         is_found = true;
         ("unused".to_owned(), secret.key)
     };
-    hide(&mut document.clone(), &[], &mut store).is_err() || is_found
+    hide(&mut document.clone(), &[], &mut store).is_err()
+        || is_found
+        || super::check_host_config(document).is_err()
 }
 
 /// The change to a complete resource, which is not merged with the present one.

@@ -1,13 +1,14 @@
 //! Changes of configurations, and the operations that follow them.
 
 use crate::{
-    ConfigRollout, ConfigVersion, Draft, Event, HostAction, HostConfig, Name, Object, ObjectKind,
-    ObjectSpec, Operation, Rejection, Secret,
+    ConfigRollout, ConfigVersion, Draft, Event, Grant, Host, HostAction, HostConfig, Name, Object,
+    ObjectKind, ObjectSpec, Operation, Rejection, Secret,
     decide::{Decision, check, check::CheckResult, package::in_use},
     host_config::ConfigView,
     limits::{CONFIG_NAME_MAX_BYTES, HOST_CONFIGS_MAX},
     rejection::Code,
 };
+use std::collections::BTreeSet;
 
 fn with_remedy(rejection: Rejection, remedy: impl Into<String>) -> CheckResult {
     Err(Rejection { remedy: remedy.into(), ..rejection })
@@ -54,6 +55,27 @@ impl Decision<'_> {
         with_remedy(rejection, "apply or delete the HostConfig instead")
     }
 
+    /// Leaves to admins a change by which configurations give a host more than `had`. A host that has never had work
+    /// is exempt, because operators install and replace machines.
+    pub(in crate::decide) fn check_gained_grants(
+        &self,
+        tenant: &Name,
+        host: &Host,
+        had: &BTreeSet<Grant>,
+    ) -> CheckResult {
+        if !host.is_managed() || host.is_unused() {
+            return Ok(());
+        }
+        let is_gained = |grant: &Grant| {
+            !host.has_grant(grant) && !had.iter().any(|given| given.includes(grant))
+        };
+        let gained = self.state.configured_grants(tenant, host).into_iter().find(is_gained);
+        let Some(grant) = gained else { return Ok(()) };
+        let name = &host.meta.name;
+        let message = format!("a configuration would give host {name} the permission {grant}");
+        self.need_admin_of_hosts(tenant, message)
+    }
+
     /// Rejects a configuration that does not fit the other resources.
     pub(in crate::decide) fn check_host_config(
         &self,
@@ -78,6 +100,13 @@ impl Decision<'_> {
             let message = format!("a tenant has at most {HOST_CONFIGS_MAX} host configurations");
             let rejection = Code::TooMany.reject(message).at("metadata.name");
             return with_remedy(rejection, "unite some, or delete another one first");
+        }
+        // A host that was deleted later must not keep a manifest from being applied.
+        let stored = self.state.object(tenant, ObjectKind::HostConfig, name).and_then(as_config);
+        for host in &config.hosts {
+            if stored.is_none_or(|stored| !stored.hosts.contains(host)) {
+                self.need_host(tenant, host).map_err(|rejection| rejection.at("spec.hosts"))?;
+            }
         }
         for (secret, key) in config.content.secrets() {
             self.check_config_secret(tenant, &secret, &key)?;
@@ -136,7 +165,14 @@ impl Decision<'_> {
     }
 
     /// Adds a spare to the configurations that name the host which it replaces. Others follow from its new labels.
-    pub(in crate::decide) fn pass_configs(&mut self, tenant: &Name, old: &Name, spare: &Name) {
+    pub(in crate::decide) fn pass_configs(
+        &mut self,
+        tenant: &Name,
+        old: &Name,
+        spare: &Name,
+    ) -> CheckResult {
+        let machine = self.need_host(tenant, spare)?.clone();
+        let had = self.state.configured_grants(tenant, &machine);
         let names_old =
             |row: &&Object| as_config(&row.spec).is_some_and(|config| config.hosts.contains(old));
         let rows = self.state.objects_of(tenant, ObjectKind::HostConfig).filter(names_old);
@@ -151,6 +187,7 @@ impl Decision<'_> {
                 self.write_config_operation(tenant, &meta.name, false);
             }
         }
+        self.check_gained_grants(tenant, &machine, &had)
     }
 
     /// Rejects a change that takes a permission from a job, which would fail only at its next start.
@@ -202,6 +239,19 @@ impl Decision<'_> {
         Ok(())
     }
 
+    /// Whether a selection has no further hosts, apart from the spares of those that it named.
+    fn adds_only_spares(&self, tenant: &Name, before: &Operation, now: &Operation) -> bool {
+        let is_spare = |added: &Name| {
+            let mut named = before.hosts.iter().filter_map(|old| self.state.host(tenant, old));
+            named.any(|old| {
+                old.replaced.as_ref().is_some_and(|replaced| replaced.by.as_ref() == Some(added))
+            })
+        };
+        before.selector == now.selector
+            && before.hosts.is_empty() == now.hosts.is_empty()
+            && now.hosts.difference(&before.hosts).all(is_spare)
+    }
+
     /// The operation that a configuration needs now, and whether it has a new version.
     fn next_config_operation(
         &self,
@@ -231,9 +281,8 @@ impl Decision<'_> {
             rollout.proven = view.as_ref().and_then(ConfigView::proven).cloned();
             rollout.current = content.cloned().map(|content| ConfigVersion { revision, content });
         }
-        let has_same_hosts = before.is_some_and(|before| {
-            (&before.hosts, &before.selector) == (&operation.hosts, &operation.selector)
-        });
+        let has_same_hosts =
+            before.is_some_and(|before| self.adds_only_spares(tenant, before, &operation));
         // The earlier version was not written for other hosts, and only the secrets of the current one are protected.
         rollout.proven = rollout.proven.take().filter(|proven| {
             has_same_hosts

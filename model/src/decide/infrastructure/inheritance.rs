@@ -46,6 +46,32 @@ impl State {
 }
 
 impl Decision<'_> {
+    /// Judges the permissions that the new labels of a region or site would bring its hosts, before they are handed down.
+    pub(super) fn check_grants_below(
+        &self,
+        tenant: &Name,
+        kind: ObjectKind,
+        name: &Name,
+    ) -> CheckResult {
+        let state = &self.state;
+        let allows_by_label = state
+            .host_configs(tenant)
+            .any(|(_, config)| !config.selector.is_empty() && !config.content.allow.is_empty());
+        if !allows_by_label || state.may_choose_programs(&self.context.caller, tenant) {
+            return Ok(());
+        }
+        for host in state.hosts_below(tenant, kind, name) {
+            let before = self.need_host(tenant, host)?;
+            let labels = state.labels_of_site(tenant, before);
+            if labels != *before.inherited {
+                let mut after = before.clone();
+                after.inherited.0 = labels;
+                self.check_gained_grants(tenant, &after, &state.configured_grants(tenant, before))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Follows the change of a region or site with many hosts. The gate judges all clusters now, because a step cannot
     /// be rejected.
     pub(super) fn inherit_in_steps(

@@ -185,7 +185,7 @@ impl Decision<'_> {
 
     /// Gives a spare the site, zone and labels by which jobs chose the old host, and its configurations.
     fn pass_place(&mut self, tenant: &Name, old: &Host, spare: &Name) -> CheckResult {
-        self.pass_configs(tenant, &old.meta.name, spare);
+        self.pass_configs(tenant, &old.meta.name, spare)?;
         let row = self.need_host(tenant, spare)?.clone();
         let mut draft = draft_of(&row.meta);
         draft.labels.extend(old.meta.labels.clone());
