@@ -10,6 +10,11 @@ write_files:
       fi
       # From here on the agent retries by itself, without another download.
       systemctl daemon-reload && systemctl start muster-agent && sync || exit 1
+      if command -v restic >/dev/null || ! command -v apt-get >/dev/null; then
+        rm -f /etc/systemd/system/muster-restic.service
+      else
+        systemctl enable --now --no-block muster-restic.service
+      fi
       rm -f /etc/systemd/system/multi-user.target.wants/muster-first-boot.service
       rm -f /etc/systemd/system/muster-first-boot.service /etc/muster/first-boot.sh
   - path: /etc/systemd/system/muster-first-boot.service
@@ -26,6 +31,26 @@ write_files:
       RestartSec=30
       PrivateTmp=yes
       StandardOutput=journal+console
+
+      [Install]
+      WantedBy=multi-user.target
+  - path: /etc/systemd/system/muster-restic.service
+    content: |
+      [Unit]
+      Description=Installation of restic, which failed at the first boot
+      After=network.target
+      StartLimitIntervalSec=0
+
+      [Service]
+      Environment=DEBIAN_FRONTEND=noninteractive
+      EnvironmentFile=-/etc/environment
+      EnvironmentFile=/etc/muster/agent.env
+      UnsetEnvironment=MUSTER_TOKEN
+      ExecStart=/bin/sh -c 'export http_proxy=$${http_proxy:-$$HTTPS_PROXY} https_proxy=$${https_proxy:-$$HTTPS_PROXY}; \
+        command -v restic || { apt-get -qq update; apt-get -qq -y --no-install-recommends --no-remove install restic; } \
+        && rm -f /etc/systemd/system/multi-user.target.wants/%n /etc/systemd/system/%n'
+      Restart=on-failure
+      RestartSec=600
 
       [Install]
       WantedBy=multi-user.target

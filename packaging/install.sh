@@ -195,7 +195,8 @@ mkdir -p /etc/muster
 @SETTINGS@
 END
 if ! takes "$program" "$@"; then
-    echo 'This agent is too old to be managed. After its upgrade, run "muster agent allow managed".'
+    (umask 077 && mkdir -p "$data" && : >"$data/allow-managed")
+    echo 'This agent takes configurations after its upgrade.'
     shift
 fi
 # It only adds, so the permissions of an earlier installation stay.

@@ -1,5 +1,6 @@
 //! All settings of an agent. The defaults suit a small edge machine.
 
+pub mod consent;
 mod containers;
 mod executables;
 pub(crate) mod forward;

@@ -101,7 +101,8 @@ enum Verb {
         muster agent allow cdi_devices=nvidia.com/gpu=all\n\
         \n\
         It adds to the agent's settings, and creates missing folders.\n\
-        To take a permission back, edit the file.")]
+        To take a permission back, edit the file. For root and managed, delete\n\
+        allow-root or allow-managed in the agent's folder.")]
     Allow(allow::Arguments),
     /// Wait until the agent of this host is in contact or waits for approval, or say why it is not
     #[command(after_help = "Examples:\n  \
@@ -311,7 +312,8 @@ fn read<T: FromStr<Err: Display>>(flag: &str, text: &str, remedy: &str) -> Resul
 }
 
 fn flags(run: &RunArguments) -> Result<Vec<(String, String)>> {
-    let mut flags = crate::serve_verb::settings_of(&run.set, "work.steps_max=4")?;
+    let mut flags = agent::config::consent::flags(&run.data);
+    flags.extend(crate::serve_verb::settings_of(&run.set, "work.steps_max=4")?);
     let mut add = |key: &str, value: Option<u64>| {
         flags.extend(value.map(|value| (format!("capacity.{key}"), value.to_string())));
     };

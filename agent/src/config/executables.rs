@@ -1,17 +1,18 @@
 //! The users as whom an agent runs executables, and the permission for root that an earlier host inherits.
-//!
-//! That permission is a file in the agent's folder and no setting, because an upgrade that fails returns to an agent
-//! which rejects unknown settings.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use guard::files::write_with_mode;
-use model::{ROOT, UNPRIVILEGED};
+use model::{Grant, ROOT, UNPRIVILEGED};
 use serde::{Deserialize, Serialize};
+
+use super::consent;
 
 /// The file that keeps a withdrawn permission from being given again.
 const DECIDED: &str = "root-decided";
+/// The text of a consent that the host's owner has not chosen.
+const INHERITED: &[u8] = b"inherited\n";
 
 /// The users of executables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,9 +32,9 @@ impl Default for ExecutablesConfig {
 }
 
 impl ExecutablesConfig {
-    /// The file that allows root on a host which joined before 0.18.
-    pub fn inherited_path(data: &Path) -> PathBuf {
-        data.join("allow-root")
+    /// Whether a host allows root because it joined before 0.18.
+    pub fn is_inherited(data: &Path) -> bool {
+        std::fs::read(consent::path(data, &Grant::Root)).is_ok_and(|text| text == INHERITED)
     }
 
     /// Gives a host that has joined under an earlier release the permission, once. Call this before a new host joins.
@@ -46,14 +47,15 @@ impl ExecutablesConfig {
             return decide();
         }
         // A full disk must not stop the agent. The permission holds while it is undecided.
-        drop(write_with_mode(&Self::inherited_path(data), b"", 0o600).and_then(|()| decide()));
+        let file = consent::path(data, &Grant::Root);
+        drop(write_with_mode(&file, INHERITED, 0o600).and_then(|()| decide()));
         Ok(())
     }
 
-    /// These settings with the permission that the agent of this folder has inherited, or that its `user` implies.
+    /// These settings with the permission that the agent of this folder has, or that its `user` implies.
     pub(crate) fn in_force(mut self, data: &Path) -> Self {
-        let is_inherited = Self::inherited_path(data).exists() || !data.join(DECIDED).exists();
-        self.allow_root |= is_inherited || self.user == ROOT;
+        let is_given = consent::path(data, &Grant::Root).exists() || !data.join(DECIDED).exists();
+        self.allow_root |= is_given || self.user == ROOT;
         self
     }
 
@@ -80,7 +82,10 @@ mod tests {
         let (new, earlier) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         assert!(!start(new.path(), false) && !start(new.path(), true));
         assert!(start(earlier.path(), true) && start(earlier.path(), true));
-        std::fs::remove_file(ExecutablesConfig::inherited_path(earlier.path())).unwrap();
+        assert!(ExecutablesConfig::is_inherited(earlier.path()));
+        std::fs::remove_file(earlier.path().join("allow-root")).unwrap();
         assert!(!start(earlier.path(), true));
+        consent::give(earlier.path(), &Grant::Root).unwrap();
+        assert!(start(earlier.path(), true) && !ExecutablesConfig::is_inherited(earlier.path()));
     }
 }

@@ -116,7 +116,10 @@ pub(crate) async fn root_needs_the_permission_of_the_host() {
     let strict = must(GuardedDriver::open(GuardedConfig::new(fixture.path(""))).await, "open");
     must(strict.prepare(&job, fixture.exec(&["run"])).await, "prepare");
     let error = strict.start(&job, &[]).await.unwrap_err();
-    assert!(error.is_transient() && error.to_string().contains("agent allow root"), "{error}");
+    assert!(
+        error.is_transient() && error.to_string().contains("muster-agent/allow-root"),
+        "{error}"
+    );
     must(fixture.driver.start(&job, &[]).await, "start with the permission");
     must(fixture.driver.stop(&job, 0).await, "stop");
 }

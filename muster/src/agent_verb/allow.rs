@@ -1,6 +1,8 @@
 //! `muster agent allow`: adds permissions for jobs to the agent's settings, and keeps the rest of the file as it is.
+//! Root and the consent to configurations go into the agent's folder.
 
-use super::{print, settings::AgentSettings};
+use super::{print, settings::AgentSettings, uninstall::DATA};
+use agent::config::consent;
 use anyhow::{Context, Result};
 use cli::{Failure, GlobalFlags};
 use model::{AgentCapabilities, Grant, limits::HOST_PATHS_MAX};
@@ -15,6 +17,8 @@ use toml::de::DeTable;
 const OF_SYSTEM: [&str; 8] =
     ["/dev", "/etc", "/media", "/mnt", "/proc", "/run", "/sys", "/var/run"];
 
+const SETTINGS: &str = "/etc/muster/agent.toml";
+
 /// Flags of `muster agent allow`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -22,8 +26,11 @@ pub(super) struct Arguments {
     #[arg(required = true, value_name = "PERMISSION")]
     grants: Vec<Grant>,
     /// Settings file of the agent
-    #[arg(long, value_name = "FILE", default_value = "/etc/muster/agent.toml")]
+    #[arg(long, value_name = "FILE", default_value = SETTINGS)]
     config: PathBuf,
+    /// Data folder of the agent, for root and managed; required with another settings file [default: /var/lib/muster-agent]
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
     /// Only check that they can be added
     #[arg(long)]
     check: bool,
@@ -48,8 +55,11 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
             text
         }
     };
-    check_variables(&arguments.config.with_file_name("agent.env"), &arguments.grants)?;
-    let (after, added) = with_grants(before, &arguments.grants).map_err(|why| {
+    let (consents, grants): (Vec<Grant>, Vec<Grant>) =
+        arguments.grants.iter().cloned().partition(|grant| consent::ALL.contains(grant));
+    let data = if consents.is_empty() { Path::new(DATA) } else { folder(arguments)? };
+    check_variables(&arguments.config.with_file_name("agent.env"), &grants)?;
+    let (after, mut added) = with_grants(before, &grants).map_err(|why| {
         Failure::usage(format!("{why}: nothing changed"), &format!("edit {shown}"))
     })?;
     if arguments.check {
@@ -58,17 +68,39 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
     if !added.is_empty() {
         replace(&path, &after).with_context(|| format!("write {shown}"))?;
     }
+    added.extend(give(data, consents).with_context(|| format!("write to {}", data.display()))?);
     let notes = Vec::from_iter(added.iter().filter_map(provide));
     let added = Vec::from_iter(added.iter().map(Grant::shell_word));
     if global.output().is_structured() {
         return Ok(cli::print(&serde_json::json!({ "added": added, "notes": notes }), global)?);
     }
     let result = if added.is_empty() {
-        format!("{shown} allows this already.")
+        "This host allows this already.".to_owned()
     } else {
-        format!("Added to {shown}, for the agent's next start: {}", added.join(" "))
+        format!("Added for the agent's next start: {}", added.join(" "))
     };
     print(&[vec![result], notes].concat().join("\n"))
+}
+
+/// The agent's folder. An agent with other settings is unlikely to use the default one.
+fn folder(arguments: &Arguments) -> Result<&Path, Failure> {
+    let default = (arguments.config == Path::new(SETTINGS)).then_some(Path::new(DATA));
+    arguments.data.as_deref().or(default).ok_or_else(|| {
+        let message = "root and managed are kept in the agent's folder".to_owned();
+        Failure::usage(message, "name that folder with --data").at("data")
+    })
+}
+
+/// Returns the consents that the folder lacked.
+fn give(data: &Path, consents: Vec<Grant>) -> io::Result<Vec<Grant>> {
+    let mut added = Vec::new();
+    for grant in consents {
+        if !consent::path(data, &grant).exists() {
+            consent::give(data, &grant)?;
+            added.push(grant);
+        }
+    }
+    Ok(added)
 }
 
 /// Fails if a variable of the service replaces one of the settings, so that the file would have no effect.
@@ -114,8 +146,6 @@ fn has(text: &str, grant: &Grant) -> bool {
     let (paths, privileges) = (own.host_paths.clone().into(), own.privileges().into());
     let is_included = match grant {
         Grant::DockerPath(path) => own.docker_paths.contains(path),
-        Grant::Root => config.executables.allow_root,
-        Grant::Managed => config.machine.managed,
         _ => AgentCapabilities { paths, privileges, ..AgentCapabilities::default() }.has(grant),
     };
     is_included && config.validate().is_ok() && own.host_paths.len() <= HOST_PATHS_MAX
@@ -128,7 +158,6 @@ fn with_grants(mut text: String, grants: &[Grant]) -> Result<(String, Vec<Grant>
         if has(&text, grant) {
             continue;
         }
-        // A section that has only tables of its own, such as [host.kubernetes], has no line to add to.
         let mut texts = [inserted(&text, grant), appended(&text, grant)].into_iter().flatten();
         text = texts.find(|text| has(text, grant)).ok_or_else(|| {
             let section = Grant::section(grant.parts().0);
@@ -188,15 +217,30 @@ mod tests {
         assert_eq!(add(before, grants).unwrap(), after);
         assert_eq!(add(after, grants).unwrap(), after);
         assert!(add("", "docker_paths=/opt/").unwrap().ends_with("docker_paths = [\"/opt\"]\n"));
-        assert!(add(after, "root").unwrap().ends_with("\n[executables]\nallow_root = true\n"));
         let shipped = include_str!("../../../packaging/agent.toml");
-        for text in ["", "[host]", "[host.kubernetes]\nready_ms = 1\n", shipped] {
-            assert!(add(text, "managed").unwrap().contains("\nmanaged = true\n"), "{text}");
-        }
         for text in ["", "[containers]", "containers.groups = ['1']", shipped] {
             let after = add(text, "groups=2 groups=3").unwrap();
             assert!(after.contains("\"2\", \"3\"]"), "{after}");
         }
+    }
+
+    #[test]
+    fn consents_reach_the_agent_through_its_folder() {
+        let root = tempfile::tempdir().unwrap();
+        let (config, data) = (root.path().join("agent.toml"), root.path().join("data"));
+        let consents = consent::ALL.to_vec();
+        let arguments = Arguments { grants: consents.clone(), config, data: None, check: false };
+        assert!(folder(&arguments).is_err(), "the default folder is another agent's");
+        assert!(consent::flags(&data).is_empty());
+        assert_eq!(give(&data, consents.clone()).unwrap(), consents);
+        assert!(give(&data, consents).unwrap().is_empty());
+        let settings = AgentSettings::load(None, [], consent::flags(&data)).unwrap();
+        let config = settings.into_config(data.clone(), Vec::new());
+        assert!(config.machine.managed && config.executables.allow_root);
+
+        let task = include_str!("../../../examples/host-config/consent");
+        let file = consent::path(Path::new(DATA), &Grant::Managed);
+        assert!(task.contains(&format!("touch {} ", file.display())));
     }
 
     #[test]

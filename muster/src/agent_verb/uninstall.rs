@@ -17,7 +17,13 @@ const UNIT: &str = "/etc/systemd/system/muster-agent.service";
 const LINK: &str = "/etc/systemd/system/multi-user.target.wants/muster-agent.service";
 const JOBS_SERVICE: &str = "muster-agent-jobs.service";
 const JOBS_UNIT: &str = "/run/systemd/system/muster-agent-jobs.service";
-const SETTINGS: [&str; 2] = ["/etc/muster/agent.env", "/etc/muster/agent.toml"];
+/// The consents are among them, because a folder with volumes stays, and the next line may be locked.
+const SETTINGS: [&str; 4] = [
+    "/etc/muster/agent.env",
+    "/etc/muster/agent.toml",
+    "/var/lib/muster-agent/allow-managed",
+    "/var/lib/muster-agent/allow-root",
+];
 const PROGRAM: &str = "/usr/local/bin/muster";
 pub(super) const DATA: &str = "/var/lib/muster-agent";
 /// Signs of a control node on this machine, which needs the program too.

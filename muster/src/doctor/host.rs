@@ -8,7 +8,7 @@ use super::{
     subjects::{AGENT_DATA, is_same_folder, unit_variables},
 };
 use crate::agent_verb::settings::AgentSettings;
-use agent::config::ExecutablesConfig;
+use agent::config::{ExecutablesConfig, consent};
 use agent::contact::{self, Contact};
 use agent::{AgentConfig, driver::JobState, guard::files};
 use api::{rpc, v1};
@@ -55,7 +55,8 @@ impl HostFolder {
             Some(Path::new(SETTINGS_FILE)).filter(|file| variables.is_some() && file.exists());
         let managed = agent::machine::managed_settings(data);
         let pairs = own.clone().into_iter().collect();
-        let settings = AgentSettings::load_managed(file, pairs, Vec::new(), &managed).ok();
+        let settings =
+            AgentSettings::load_managed(file, pairs, consent::flags(data), &managed).ok();
         if let (Some(Ok(variables)), Some(settings)) = (&mut variables, &settings) {
             prefer_proxy_settings(variables, settings);
         }
@@ -212,8 +213,8 @@ fn check_agent(section: &mut Section, host: &HostFolder) {
 
 /// Names the permission for root that nobody has chosen.
 fn check_root(section: &mut Section, data: &Path) {
-    let file = ExecutablesConfig::inherited_path(data);
-    if file.exists() {
+    if ExecutablesConfig::is_inherited(data) {
+        let file = consent::path(data, &model::Grant::Root);
         let remedy = format!(
             "run `muster deploy IMAGE --name NAME --user nobody` for this host's executables, or write \
              `user: nobody` in their manifests and those of tasks; then delete {}, and restart the agent",

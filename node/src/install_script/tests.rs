@@ -190,6 +190,7 @@ fn consent_is_left_out_of_a_locked_line_and_for_an_agent_that_does_not_know_it()
         machine.read("allowed"),
         "[agent][allow][--check][--][root][agent][allow][--][root]"
     );
+    assert!(machine.0.path().join("var/lib/muster-agent/allow-managed").exists());
 }
 
 #[test]

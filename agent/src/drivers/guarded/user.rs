@@ -18,7 +18,7 @@ const SAMPLE_MAX: usize = 1_000;
 
 /// The error of an executable that asks for root in vain.
 pub(super) fn root_denied() -> DriverError {
-    let message = "this host does not allow root: run `muster host allow root --host HOST` (on a locked host, `muster agent allow root`), or deploy with `--user nobody`";
+    let message = "this host does not allow root: run `muster host allow root --host HOST` (on a locked host, `touch /var/lib/muster-agent/allow-root` and restart its agent), or deploy with `--user nobody`";
     DriverError::transient(Cause::Spec, message)
 }
 

@@ -55,7 +55,7 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
     if !answer.locked_hosts.is_empty() {
         let locked = some_of(answer.locked_hosts.len() as u64, answer.locked_hosts.iter().cloned());
         session.printer.say(&format!(
-            "warning: locked until root runs `muster agent allow managed` there: {locked}"
+            "warning: locked until root runs `touch /var/lib/muster-agent/allow-managed` there: {locked}"
         ));
     }
     let name = answer.config.rsplit('/').next().unwrap_or_default();

@@ -5,7 +5,7 @@ use crate::{FleetView, counted, cut, rows::ListItem};
 use api::v1::Health;
 use model::{ConfigStanding, HostConfig, HostRunState, Name, ObjectKind};
 
-const UNLOCK: &str = "as root there, run `muster agent allow managed && systemctl restart muster-agent`; or take it out of the selection";
+const UNLOCK: &str = "as root there, run `touch /var/lib/muster-agent/allow-managed && systemctl restart muster-agent`; or take it out of the selection";
 
 impl<'a> FleetView<'a> {
     pub(super) fn of_host_configs(self) -> Vec<ProblemGroup<'a>> {

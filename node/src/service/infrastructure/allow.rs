@@ -25,8 +25,7 @@ pub(super) fn plan(
     });
     if let Some(first) = locked.first().filter(|_| open.is_empty()) {
         let message = format!("all selected hosts are locked, such as {}", first.meta.name);
-        let remedy =
-            "as root on each, run `muster agent allow managed && systemctl restart muster-agent`";
+        let remedy = "as root on each, run `touch /var/lib/muster-agent/allow-managed && systemctl restart muster-agent`";
         return Err(bad_field("hosts", message, remedy));
     }
     let is_by_name = !request.all && request.selector.is_empty();

@@ -254,7 +254,8 @@ fn check_root(state: &State, request: &model::ReplaceHost) -> Result<(), Rejecti
     let command = if spare.is_managed() {
         format!("`muster host allow root --host {}`", request.host)
     } else {
-        "`muster agent allow root && systemctl restart muster-agent` on the spare".to_owned()
+        "`touch /var/lib/muster-agent/allow-root && systemctl restart muster-agent` on the spare"
+            .to_owned()
     };
     Err(bad_field(
         "spare",

@@ -121,7 +121,7 @@ fn line_makes_a_host(cluster: &Cluster, machine: &Machine) -> String {
     machine.fails(&changed, "print a new line");
     assert!(!machine.has("/etc/muster"));
     machine.says(&line, "systemd does not run");
-    machine.sh("grep -qx 'managed = true' /etc/muster/agent.toml").ok();
+    machine.sh("test -e /var/lib/muster-agent/allow-managed").ok();
     let script = "systemd-analyze verify muster-agent.service 2>&1; stat -c %a /etc/muster/agent.env; \
         echo 'allow_upgrade = true' >>/etc/muster/agent.toml";
     assert_eq!(machine.sh(script).ok(), "600\n");

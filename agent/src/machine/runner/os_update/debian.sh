@@ -54,6 +54,7 @@ install_updates() {
 
 reboot_machine() {
     # Only the lock matters: a machine with broken packages may reboot.
-    ! command -v apt-get >/dev/null || patiently apt-get -qq check
+    # So may one whose disk is too full for a temporary file.
+    ! command -v apt-get >/dev/null || (patiently apt-get -qq check) || [ $? != $BUSY ] || exit $BUSY
     exec systemctl reboot
 }
