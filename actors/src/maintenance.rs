@@ -1,9 +1,17 @@
 //! Plans the next times of a tenant's windows, and the next steps of its operations on hosts.
 
-use model::{Command, InfrastructureCommand, Maintenance, Name, ObjectKind, State, Timestamp};
+use model::{
+    Command, DueHosts, InfrastructureCommand, Maintenance, Name, ObjectKind, State, Timestamp,
+};
 use std::time::Duration;
 
-pub(crate) fn plan(state: &State, tenant: &Name, now: Timestamp) -> Vec<Command> {
+pub(crate) fn plan(
+    state: &State,
+    tenant: &Name,
+    due: &mut DueHosts,
+    now: Timestamp,
+) -> Vec<Command> {
+    due.update(state, tenant);
     let maintenance = Maintenance::new(state, tenant, now);
     let calendars = maintenance.due_calendars().into_iter().filter_map(|(row, window, zone)| {
         Some(InfrastructureCommand::SetCalendar {
@@ -19,7 +27,7 @@ pub(crate) fn plan(state: &State, tenant: &Name, now: Timestamp) -> Vec<Command>
         .objects_of(tenant, ObjectKind::Operation)
         .filter(|row| {
             state.is_config_removed(tenant, row, now)
-                || !state.operation_steps(tenant, row, &maintenance, now).is_empty()
+                || due.has_steps(state, tenant, row, &maintenance, now)
         })
         .map(|row| InfrastructureCommand::AdvanceOperation {
             tenant: tenant.clone(),

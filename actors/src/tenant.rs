@@ -15,7 +15,7 @@ use crate::{
     wakeups::{ChangedScope, Wakeups},
 };
 use consensus::Ledger;
-use model::{Command, JobKey, Name, NodeId, State, Timestamp};
+use model::{Command, DueHosts, JobKey, Name, NodeId, State, Timestamp};
 use planner::Plan;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
 use std::{
@@ -76,6 +76,7 @@ pub(crate) struct TenantState<L> {
     look_at: Instant,
     /// The first of the last looks that all met steps.
     held_since: Option<Instant>,
+    due_hosts: DueHosts,
 }
 
 impl<L: Ledger> Actor for TenantActor<L> {
@@ -107,6 +108,7 @@ impl<L: Ledger> Actor for TenantActor<L> {
             backlog: Backlog::default(),
             look_at: Instant::now(),
             held_since: None,
+            due_hosts: DueHosts::default(),
         })
     }
 
@@ -215,6 +217,7 @@ impl<L: Ledger> TenantState<L> {
             }
         } else {
             self.backlog = Backlog::default();
+            self.due_hosts = DueHosts::default();
         }
         self.context.statuses.update(&self.path, |status| {
             status.runs += 1;
@@ -267,7 +270,7 @@ impl<L: Ledger> TenantState<L> {
         let pause = PAUSE_PER_ROW * u32::try_from(rows).unwrap_or(u32::MAX);
         self.look_at =
             Instant::now() + pause.min(PAUSE_MAX).saturating_sub(self.context.debounce());
-        let mut commands = maintenance::plan(fork, &self.tenant, now);
+        let mut commands = maintenance::plan(fork, &self.tenant, &mut self.due_hosts, now);
         // Each step of a rollout adds work, for whose end the changes of operators wait.
         if fork.pending_work(&self.tenant).is_none()
             || self.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_MAX

@@ -9,7 +9,7 @@ use crate::{
     growth_kinds::{self as kinds, EXEMPT},
     parse::ParseResult,
 };
-use model::{Caller, Command, Row, RowCount};
+use model::{Caller, Command, DueHosts, Maintenance, ObjectKind, Row, RowCount};
 use std::{
     collections::BTreeSet,
     fmt::Write as _,
@@ -201,4 +201,33 @@ fn a_report_does_not_read_the_tasks_of_other_clusters() {
     }
     let after = reads(&world);
     assert!((0..2).all(|at| after[at] <= before[at] + SLACK), "{before:?}, then {after:?}");
+}
+
+#[test]
+fn a_look_at_a_configuration_reads_only_changed_hosts() {
+    let reads_of = |clusters: usize| {
+        let (mut world, tenant) = (fleet::build(clusters), fleet::acme());
+        let mut due = DueHosts::default();
+        let config =
+            r#"hostconfig acme/time {"content":{"allow":["root"]},"parallel":1} by=system"#;
+        let lines = [config, "tick 1s", "consent acme/lab1", "operate acme/config-time"];
+        let looks = lines.map(|line| {
+            fleet::run(&mut world, line).unwrap();
+            let (state, now) = (&world.state, world.time);
+            let maintenance = Maintenance::new(state, &tenant, now);
+            let mut rows = state.objects_of(&tenant, ObjectKind::Operation);
+            let row = rows.find(|row| row.meta.name.as_str() == "config-time").unwrap();
+            let before = RowCount::so_far();
+            due.update(state, &tenant);
+            let has_steps = due.has_steps(state, &tenant, row, &maintenance, now);
+            let read = RowCount::since(before).read;
+            let steps = state.operation_steps(&tenant, row, &maintenance, now);
+            assert_eq!(has_steps, !steps.is_empty(), "{line}");
+            (has_steps, read)
+        });
+        assert!(!looks[1].0 && looks[2].0, "{looks:?}");
+        looks.map(|(_, read)| read)
+    };
+    let [small, large] = [10, 100].map(reads_of);
+    assert!((1..3).all(|at| large[at] <= small[at] + SLACK), "{small:?}, then {large:?}");
 }

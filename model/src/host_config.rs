@@ -5,10 +5,12 @@
 //! disks, changed labels and deletion therefore need no mechanism of their own.
 
 mod check;
+mod due;
 mod fill;
 mod obstacle;
 mod steps;
 
+pub use due::DueHosts;
 pub use fill::ConfigPart;
 pub(crate) use steps::ConfigView;
 
@@ -243,6 +245,21 @@ impl State {
     ) -> Vec<(&'a Host, ConfigStanding)> {
         let Some(view) = ConfigView::of_config(self, tenant, config) else { return Vec::new() };
         self.hosts_of_tenant(tenant).filter_map(|host| Some((host, view.standing(host)?))).collect()
+    }
+
+    /// The names of the configurations that select a host.
+    pub(crate) fn selecting_configs(&self, tenant: &Name, host: &Host) -> BTreeSet<Name> {
+        let all = self.host_configs(tenant).filter(|(_, config)| config.selects(host));
+        all.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Whether a host is in contact, and gets its jobs and tasks only after a configuration.
+    pub(crate) fn withholds_work(&self, tenant: &Name, name: &Name) -> bool {
+        let is_held =
+            |host: &Host| host.is_connected() && self.awaited_config(tenant, host).is_some();
+        self.host(tenant, name).is_some_and(is_held)
+            && (self.jobs_on(tenant, name).next().is_some()
+                || self.tasks_on(tenant, name).next().is_some())
     }
 
     /// The permissions of all configurations that select a host, whether or not they have arrived. A locked host gets none.

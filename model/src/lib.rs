@@ -152,7 +152,7 @@ pub use fleet::tenant::Tenant;
 pub use fleet::theft::{Exposure, Theft, Thefts};
 pub use host_config::{
     ConfigContent, ConfigFile, ConfigOrder, ConfigPart, ConfigRollout, ConfigStanding,
-    ConfigVersion, HostConfig,
+    ConfigVersion, DueHosts, HostConfig,
 };
 pub use infrastructure::*;
 pub use job::counts::{LOOPBACK, NO_ANSWER};

@@ -312,7 +312,8 @@ fn read<T: FromStr<Err: Display>>(flag: &str, text: &str, remedy: &str) -> Resul
 }
 
 fn flags(run: &RunArguments) -> Result<Vec<(String, String)>> {
-    let mut flags = agent::config::consent::flags(&run.data);
+    let mut flags =
+        settings::AgentSettings::consents(&run.data, run.config.as_deref(), variables());
     flags.extend(crate::serve_verb::settings_of(&run.set, "work.steps_max=4")?);
     let mut add = |key: &str, value: Option<u64>| {
         flags.extend(value.map(|value| (format!("capacity.{key}"), value.to_string())));

@@ -293,17 +293,31 @@ const CONFIG_COLUMNS = [
 /** The button of a problem whose jobs wait for permissions. @param {v1.Problem} problem */
 export function allowButton({ missing, deployment }) {
   if (!missing) return null;
+  const text = "The hosts of its clusters give these permissions to all deployments.";
+  return permissionButton({ user: deployment, text, allow: missing.allow, caution: missing.caution, deployment });
+}
+
+/** The button of an operation that managed hosts have skipped for a permission. @param {string} name @param {v1.HostRun[]} runs */
+function allowRunsButton(name, runs) {
+  const word = runs[0]?.action === "reboot" ? "reboot" : "os_update";
+  const hosts = runs.filter((run) => run.state === "SKIPPED" && run.text.includes(`muster host allow ${word} `)).map((run) => run.host);
+  const text = "The skipped hosts allow this from now on. Retry the operation once they are configured.";
+  return hosts.length > 0 && permissionButton({ user: name, text, allow: [word], hosts });
+}
+
+/** @param {{user: string, text: string, allow: string[], caution?: string, deployment?: string, hosts?: string[]}} need */
+function permissionButton({ user, text, allow, caution, deployment = "", hosts = [] }) {
   const ask = () =>
     perform({
-      title: `Allow what ${deployment} needs`,
+      title: `Allow what ${user} needs`,
       label: "Allow",
       fields: () => [
-        h("p", null, "The hosts of its clusters give these permissions to all deployments."),
-        missing.caution && h("p.alert", null, mark("warn"), missing.caution),
-        command(muster("host", "allow", ...missing.allow, "--deployment", deployment)),
+        h("p", null, text),
+        caution && h("p.alert", null, mark("warn"), caution),
+        command(muster("host", "allow", ...allow, ...(deployment ? ["--deployment", deployment] : ["--host", ...hosts]))),
       ],
       async run() {
-        const answer = await call(ALLOW, { tenant: app.tenant, allow: missing.allow, deployment, request_id: requestId() });
+        const answer = await call(ALLOW, { tenant: app.tenant, allow, deployment, hosts, request_id: requestId() });
         const name = answer.operation.split("/").at(-1);
         return [
           name
@@ -359,7 +373,7 @@ export function operation(name) {
       head(name, {
         pills: runState(status.state),
         text: operationText(spec.operation),
-        actions: Boolean(status.counts.FAILED || status.counts.SKIPPED) && action("Retry…", method, retry),
+        actions: [allowRunsButton(name, status.runs), Boolean(status.counts.FAILED || status.counts.SKIPPED) && action("Retry…", method, retry)],
       }),
       card(
         "Hosts",

@@ -52,10 +52,10 @@ impl ExecutablesConfig {
         Ok(())
     }
 
-    /// These settings with the permission that the agent of this folder has, or that its `user` implies.
+    /// These settings with the permission that the agent of this folder has inherited, or that its `user` implies.
     pub(crate) fn in_force(mut self, data: &Path) -> Self {
-        let is_given = consent::path(data, &Grant::Root).exists() || !data.join(DECIDED).exists();
-        self.allow_root |= is_given || self.user == ROOT;
+        let is_inherited = Self::is_inherited(data) || !data.join(DECIDED).exists();
+        self.allow_root |= is_inherited || self.user == ROOT;
         self
     }
 
@@ -86,6 +86,6 @@ mod tests {
         std::fs::remove_file(earlier.path().join("allow-root")).unwrap();
         assert!(!start(earlier.path(), true));
         consent::give(earlier.path(), &Grant::Root).unwrap();
-        assert!(start(earlier.path(), true) && !ExecutablesConfig::is_inherited(earlier.path()));
+        assert!(!start(earlier.path(), true), "a chosen consent comes with the settings");
     }
 }

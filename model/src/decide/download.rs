@@ -76,11 +76,12 @@ impl Decision<'_> {
         }
     }
 
-    /// Renews the passed deadline of a job if a download, a restore or a slow Kubernetes cluster explains it. Returns whether it does.
+    /// Renews the passed deadline of a job if a download, a restore, a configuration or a slow Kubernetes cluster explains it. Returns whether it does.
     pub(super) fn excuse_job(&mut self, key: &JobKey) -> bool {
         let error = self.state.jobs.get(key).and_then(worst_error);
         if !self.is_before(17) && error.is_some_and(|error| error.reason == crate::NO_ANSWER)
             || self.update_awaits_restore((&key.tenant, &key.deployment, &key.cluster))
+            || self.awaits_config(&key.tenant, &key.cluster)
         {
             self.emit(Event::JobDeadlineRenewed { key: key.clone() });
             return true;
@@ -107,7 +108,7 @@ impl Decision<'_> {
         if self.state.downloads_for(at, now) {
             self.renew_migration(key);
             self.mark_slow(&key.tenant, deployment, &key.cluster);
-        } else if self.update_awaits_restore(at) {
+        } else if self.update_awaits_restore(at) || self.awaits_config(&key.tenant, &key.cluster) {
             self.renew_migration(key);
         }
     }
@@ -119,6 +120,28 @@ impl Decision<'_> {
         !self.is_before(18)
             && self.state.deployment(tenant, deployment).is_some_and(|row| row.rollout.is_some())
             && restores().iter().any(|set| set.restore.failure.is_none())
+    }
+
+    /// Whether a new host has not been sent its work yet. The jobs of the other members may depend on that work.
+    fn awaits_config(&self, tenant: &Name, cluster: &Name) -> bool {
+        self.state.cluster(tenant, cluster).is_some_and(|row| {
+            row.spec.members.iter().any(|host| self.state.withholds_work(tenant, host))
+        })
+    }
+
+    /// Gives the work that has waited for the configuration of a host its whole deadline.
+    pub(super) fn config_arrived(&mut self, tenant: &Name, host: &Name) {
+        let Some(cluster) = self.state.cluster_of(tenant, host).cloned() else { return };
+        let jobs = self.state.jobs_in(tenant, &cluster);
+        let jobs = jobs.filter(|(_, job)| deadlines::of_progress(job).is_some());
+        for key in jobs.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.emit(Event::JobDeadlineRenewed { key });
+        }
+        let targets = self.state.live_targets(tenant, &cluster);
+        let migrations = targets.filter(|(_, row)| row.needed_by.is_some() && row.due_at.is_some());
+        for key in migrations.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.renew_migration(&key);
+        }
     }
 
     fn renew_migration(&mut self, key: &TaskKey) {

@@ -39,8 +39,8 @@ impl Decision<'_> {
         self.emit(Event::HostApplied { tenant: tenant.clone(), written, site, zone });
         self.inherit(tenant, std::slice::from_ref(&draft.name))?;
         if let Some(before) = before.as_ref().filter(|row| row.is_managed()) {
-            let had = self.state.configured_grants(tenant, before);
-            self.check_gained_grants(tenant, self.need_host(tenant, &draft.name)?, &had)?;
+            let had = self.state.selecting_configs(tenant, before);
+            self.check_gained_configs(tenant, self.need_host(tenant, &draft.name)?, &had)?;
         }
         done(resource, true)
     }
@@ -284,11 +284,15 @@ impl Decision<'_> {
         let same = is_known(self.need_trusted_host(tenant, host)?, profile);
         check_profile(profile)?;
         if !same {
+            let was_held = self.state.withholds_work(tenant, host);
             self.emit(Event::HostReported {
                 tenant: tenant.clone(),
                 host: host.clone(),
                 profile: Box::new(profile.clone()),
             });
+            if was_held && !self.state.withholds_work(tenant, host) {
+                self.config_arrived(tenant, host);
+            }
         }
         done(resource(tenant, host), !same)
     }

@@ -168,7 +168,7 @@ impl Decision<'_> {
             }
             _ => return Ok(()),
         }
-        self.check_grants_below(tenant, kind, name)?;
+        self.check_configs_below(tenant, kind, name)?;
         if !self.fits(self.state.rows_below(tenant, kind, name)) {
             return self.inherit_in_steps(tenant, kind, name);
         }

@@ -79,7 +79,7 @@ impl ConfigView<'_> {
                 _ => None,
             })
         };
-        match self.stamper.as_ref().filter(|stamper| stamper.revision == version.revision) {
+        match self.stamper().filter(|stamper| stamper.revision == version.revision) {
             Some(stamper) => first_missing(&stamper.placeholders),
             None => first_missing(&version.content.placeholders()),
         }
@@ -111,7 +111,7 @@ impl ConfigView<'_> {
     /// The wait for a configuration from which a file has moved to this one.
     fn earlier_owner(&self, host: &Host) -> Option<String> {
         let rows = self.state.objects_of(self.tenant, ObjectKind::Operation);
-        // A view parses all texts, so only those with a common path get one.
+        // Only those with a common path have their texts parsed.
         let rows = rows.filter(|row| {
             let ObjectSpec::Operation(operation) = &row.spec else { return false };
             operation.config.as_deref().is_some_and(|other| {

@@ -10,6 +10,7 @@ use crate::{
     infrastructure::{HostRunStep, is_recent, run_step},
     limits::HOST_RUNS_MAX,
 };
+use std::{cell::OnceCell, collections::BTreeSet};
 
 /// The least time between two runs on a host, so that a stamp which never arrives causes no tight loop.
 const PAUSE_MS: u64 = 60_000;
@@ -46,7 +47,8 @@ pub(crate) struct ConfigView<'a> {
     uid: Uid,
     /// Whether it has not changed since the control plane was restored.
     is_of_backup: bool,
-    pub(super) stamper: Option<Stamper<'a>>,
+    /// Made at its first use, because that parses all texts.
+    stamper: OnceCell<Stamper<'a>>,
 }
 
 impl<'a> ConfigView<'a> {
@@ -54,7 +56,7 @@ impl<'a> ConfigView<'a> {
     pub(crate) fn new(state: &'a State, tenant: &'a Name, row: &'a Object) -> Option<Self> {
         let ObjectSpec::Operation(operation) = &row.spec else { return None };
         let rollout = operation.config.as_deref()?;
-        let stamper = rollout.current.as_ref().map(Stamper::new);
+        let stamper = OnceCell::new();
         let is_of_backup = row.meta.revision <= *state.globals.restored_at;
         Some(Self { state, tenant, operation, rollout, uid: row.meta.uid, is_of_backup, stamper })
     }
@@ -63,6 +65,13 @@ impl<'a> ConfigView<'a> {
         let at = (tenant.clone(), ObjectKind::Operation, HostConfig::operation_name(config));
         Self::new(state, tenant, state.objects.get(&at)?)
             .filter(|view| view.rollout.name == *config)
+    }
+
+    /// The stamper of the current version.
+    pub(super) fn stamper(&self) -> Option<&Stamper<'a>> {
+        let rollout: &'a ConfigRollout = self.rollout;
+        let version = rollout.current.as_ref()?;
+        Some(self.stamper.get_or_init(|| Stamper::new(version)))
     }
 
     fn hosts_in(&self, state: HostRunState) -> impl Iterator<Item = &'a Host> + use<'a> {
@@ -88,7 +97,7 @@ impl<'a> ConfigView<'a> {
 
     /// Whether the stamp of the host is not the one that it should have in the end.
     pub(super) fn is_due(&self, host: &Host) -> bool {
-        let stamper = self.current_for(host).and(self.stamper.as_ref());
+        let stamper = self.current_for(host).and_then(|_| self.stamper());
         let wanted =
             stamper.map(|stamper| stamper.stamp(self.state.label_sources(self.tenant, host), host));
         wanted.as_deref() != host.config_stamp(&self.rollout.name)
@@ -149,15 +158,18 @@ impl<'a> ConfigView<'a> {
         self.proven_for(host).or_else(|| self.current_for(host))
     }
 
+    /// Whether a host is due, and takes configurations.
+    pub(super) fn is_missing_on(&self, host: &Host) -> bool {
+        host.is_in_service() && host.is_managed() && self.is_due(host)
+    }
+
     fn needs_run(&self, host: &Host, now: Timestamp) -> bool {
         let is_over = |run: &HostRun| {
             matches!(run.state, HostRunState::Succeeded | HostRunState::Skipped)
                 && run.since.plus_ms(PAUSE_MS) <= now
         };
-        host.is_in_service()
-            && host.is_managed()
-            && host.runs.iter().rfind(|run| run.uid == self.uid).is_none_or(is_over)
-            && self.is_due(host)
+        host.runs.iter().rfind(|run| run.uid == self.uid).is_none_or(is_over)
+            && self.is_missing_on(host)
             && self.state.has_room_for_run(self.tenant, host)
     }
 
@@ -173,22 +185,36 @@ impl<'a> ConfigView<'a> {
         }
     }
 
-    /// The runs that change now. Turns are given once nothing else is left.
-    pub(crate) fn steps(&self, maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<HostRunStep> {
+    /// The runs that change now. Turns are given once nothing else is left. `due` spares the search for hosts that lack it.
+    pub(crate) fn steps(
+        &self,
+        due: Option<&BTreeSet<Name>>,
+        maintenance: &Maintenance<'_>,
+        now: Timestamp,
+    ) -> Vec<HostRunStep> {
         let Self { state, tenant, operation, uid, .. } = *self;
         let mut steps = Vec::new();
+        let may_begin = |host: &Host| {
+            state.obstacle_with(tenant, operation, Some(self), host, maintenance).is_none()
+        };
         for host in self.hosts_in(HostRunState::Waiting) {
             if let Some(reason) = self.reason_to_skip(host) {
                 steps.push(run_step(host, HostRunState::Skipped, reason));
-            } else if self.proven_for(host).is_some()
-                && state.obstacle_of_run(tenant, operation, host, maintenance).is_none()
-            {
+            } else if self.proven_for(host).is_some() && may_begin(host) {
                 steps.push(run_step(host, HostRunState::Running, ""));
             }
         }
-        let due = state.hosts_of_tenant(tenant).filter(|host| self.needs_run(host, now));
+        let hosts: Vec<&Host> = match due {
+            Some(names) => names.iter().filter_map(|name| state.host(tenant, name)).collect(),
+            None => state.hosts_of_tenant(tenant).collect(),
+        };
+        let due = hosts.into_iter().filter(|host| self.needs_run(host, now));
         steps.extend(due.map(|host| run_step(host, HostRunState::Waiting, "")));
-        if !steps.is_empty() || self.is_halted() {
+        // A host that is away for days must not cause a search for a proof at each look.
+        if !steps.is_empty()
+            || self.is_halted()
+            || !self.hosts_in(HostRunState::Waiting).any(may_begin)
+        {
             return steps;
         }
         // A removal proves nothing about the content, and the content nothing about a removal.
@@ -202,7 +228,8 @@ impl<'a> ConfigView<'a> {
         let limit = if is_proven { operation.parallel as usize } else { 1 };
         let running = self.hosts_in(HostRunState::Running);
         let in_turn = running.filter(|host| self.proven_for(host).is_none()).count();
-        state.give_turns(tenant, operation, &waiting, limit.saturating_sub(in_turn), maintenance)
+        let room = limit.saturating_sub(in_turn);
+        state.give_turns(tenant, operation, Some(self), &waiting, room, maintenance)
     }
 }
 
@@ -219,7 +246,11 @@ impl State {
                     || *run.is_orphaned == Some(true)
                         && now < run.since.plus_ms(run.action.deadline_ms()))
         };
-        let mut hosts = self.hosts_of_tenant(tenant).filter(|host| host.is_in_service());
+        // A host that delays the removal is usually in the queue, which spares the scan.
+        let queued =
+            self.runs_in(tenant, row.meta.uid, HostRunState::Waiting).map(|(host, _)| host);
+        let mut hosts =
+            queued.chain(self.hosts_of_tenant(tenant)).filter(|host| host.is_in_service());
         !hosts.any(|host| {
             host.config_stamp(&rollout.name).is_some() || host.runs.iter().any(may_commit)
         })

@@ -22,6 +22,20 @@ impl State {
         host: &Host,
         maintenance: &Maintenance<'_>,
     ) -> Option<String> {
+        let rollout = operation.config.as_deref();
+        let view = rollout.and_then(|rollout| ConfigView::of_config(self, tenant, &rollout.name));
+        self.obstacle_with(tenant, operation, view.as_ref(), host, maintenance)
+    }
+
+    /// The same with the view of the operation's configuration, which many hosts can share.
+    pub(crate) fn obstacle_with(
+        &self,
+        tenant: &Name,
+        operation: &Operation,
+        view: Option<&ConfigView<'_>>,
+        host: &Host,
+        maintenance: &Maintenance<'_>,
+    ) -> Option<String> {
         if !reaches(operation.action, host) {
             return Some(
                 if host.is_connected() {
@@ -32,8 +46,6 @@ impl State {
                 .to_owned(),
             );
         }
-        let rollout = operation.config.as_deref();
-        let view = rollout.and_then(|rollout| ConfigView::of_config(self, tenant, &rollout.name));
         if let Some(obstacle) = view.and_then(|view| view.obstacle(host)) {
             return Some(obstacle);
         }

@@ -163,6 +163,18 @@ impl State {
         maintenance: &Maintenance<'_>,
         now: Timestamp,
     ) -> Vec<(Name, HostRunState, String)> {
+        self.operation_steps_among(tenant, row, None, maintenance, now)
+    }
+
+    /// The same for a caller that may know the hosts which lack the operation's configuration.
+    pub(crate) fn operation_steps_among(
+        &self,
+        tenant: &Name,
+        row: &Object,
+        due: Option<&BTreeSet<Name>>,
+        maintenance: &Maintenance<'_>,
+        now: Timestamp,
+    ) -> Vec<HostRunStep> {
         let ObjectSpec::Operation(operation) = &row.spec else { return Vec::new() };
         if self.is_operation_in_steps(tenant, &row.meta.name) {
             return Vec::new();
@@ -181,7 +193,7 @@ impl State {
         if steps.is_empty()
             && let Some(view) = ConfigView::new(self, tenant, row)
         {
-            return view.steps(maintenance, now);
+            return view.steps(due, maintenance, now);
         }
         if !steps.is_empty() || runs(HostRunState::Failed).next().is_some() {
             return steps;
@@ -205,7 +217,7 @@ impl State {
             });
         let limit = if is_proven { operation.parallel as usize } else { 1 };
         let room = limit.saturating_sub(runs(HostRunState::Running).count());
-        steps.extend(self.give_turns(tenant, operation, &waiting, room, maintenance));
+        steps.extend(self.give_turns(tenant, operation, None, &waiting, room, maintenance));
         steps
     }
 
@@ -214,6 +226,7 @@ impl State {
         &self,
         tenant: &Name,
         operation: &Operation,
+        view: Option<&ConfigView<'_>>,
         waiting: &[&Host],
         mut room: usize,
         maintenance: &Maintenance<'_>,
@@ -223,7 +236,7 @@ impl State {
             if let Some(reason) = self.reason_to_skip(tenant, operation, host) {
                 steps.push(run_step(host, HostRunState::Skipped, &reason));
             } else if room > 0
-                && self.obstacle_of_run(tenant, operation, host, maintenance).is_none()
+                && self.obstacle_with(tenant, operation, view, host, maintenance).is_none()
             {
                 let cluster = self
                     .cluster_of(tenant, &host.meta.name)

@@ -6,7 +6,7 @@
 //! records the key with its old row, once per log entry, and updates the table's hash.
 
 use crate::state::{hash::row_hash, row_count};
-use imbl::OrdMap;
+use imbl::{OrdMap, ordmap::DiffItem};
 use std::{collections::BTreeMap, fmt, hash::Hash, sync::Arc};
 
 /// An ordered, forkable table.
@@ -92,6 +92,21 @@ impl<K: Ord + Clone + Hash, V: Clone + Hash> Table<K, V> {
         range: R,
     ) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         self.rows.range::<R, K>(range).map(visit_row)
+    }
+
+    /// The rows that differ between two forks, as each has them. It skips the parts that they share.
+    pub(crate) fn differences<'a>(&'a self, other: &'a Self) -> Vec<(&'a K, &'a V)>
+    where
+        V: Eq,
+    {
+        let mut rows = Vec::new();
+        for item in self.rows.diff(&other.rows) {
+            match item {
+                DiffItem::Add(key, row) | DiffItem::Remove(key, row) => rows.push((key, row)),
+                DiffItem::Update { old, new } => rows.extend([old, new]),
+            }
+        }
+        rows.into_iter().map(visit_row).collect()
     }
 
     /// Puts a row, replacing the one before.

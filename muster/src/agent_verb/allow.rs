@@ -69,7 +69,14 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
         replace(&path, &after).with_context(|| format!("write {shown}"))?;
     }
     added.extend(give(data, consents).with_context(|| format!("write to {}", data.display()))?);
-    let notes = Vec::from_iter(added.iter().filter_map(provide));
+    let mut notes = Vec::from_iter(added.iter().filter_map(provide));
+    let local = after.parse::<toml::Table>().unwrap_or_default();
+    notes.extend(arguments.grants.iter().filter_map(|grant| {
+        let key = grant.parts().0;
+        let is_refused = !local.get(Grant::section(key))?.get(key)?.as_bool()?;
+        is_refused
+            .then(|| format!("It has no effect until you remove `{key} = false` from {shown}."))
+    }));
     let added = Vec::from_iter(added.iter().map(Grant::shell_word));
     if global.output().is_structured() {
         return Ok(cli::print(&serde_json::json!({ "added": added, "notes": notes }), global)?);

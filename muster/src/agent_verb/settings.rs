@@ -91,6 +91,22 @@ impl AgentSettings {
         Ok(sources.layered(managed)?.settings)
     }
 
+    /// The consents of a data folder as flags, apart from those that the file or a variable decides.
+    pub(crate) fn consents(
+        data: &Path,
+        file: Option<&Path>,
+        env: impl IntoIterator<Item = (String, String)>,
+    ) -> Vec<(String, String)> {
+        // The settings are loaded next, which reports any error.
+        let local = load::<toml::Table>(AGENT_ENV_PREFIX, file, env, []).unwrap_or_default();
+        let is_set = |name: &str| {
+            name.split_once('.').and_then(|(section, key)| local.get(section)?.get(key)).is_some()
+        };
+        let mut flags = agent::config::consent::flags(data);
+        flags.retain(|(name, _)| !is_set(name));
+        flags
+    }
+
     /// Whether the host consents to configurations.
     pub(crate) fn is_managed(&self) -> bool {
         self.host.managed
@@ -181,6 +197,21 @@ mod tests {
         for config in [unset, partly] {
             assert_eq!(format!("{config:?}"), format!("{tested:?}"));
         }
+    }
+
+    #[test]
+    fn local_refusal_overrides_a_consent() {
+        let folder = tempfile::tempdir().unwrap();
+        let (data, file) = (folder.path(), folder.path().join("agent.toml"));
+        agent::config::consent::give(data, &model::Grant::Managed).unwrap();
+        let is_managed = |text: &str, env: &[(&str, &str)]| {
+            std::fs::write(&file, text).unwrap();
+            let flags = AgentSettings::consents(data, Some(&file), pairs(env));
+            AgentSettings::load(Some(&file), pairs(env), flags).unwrap().is_managed()
+        };
+        assert!(is_managed("[host]\nallow_reboot = false\n", &[]));
+        assert!(!is_managed("[host]\nmanaged = false\n", &[]));
+        assert!(!is_managed("", &[("MUSTER_AGENT_HOST__MANAGED", "false")]));
     }
 
     #[test]

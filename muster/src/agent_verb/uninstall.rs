@@ -24,6 +24,14 @@ const SETTINGS: [&str; 4] = [
     "/var/lib/muster-agent/allow-managed",
     "/var/lib/muster-agent/allow-root",
 ];
+/// Left by user data whose installations have not succeeded yet. A running apt is left to finish.
+const OF_USER_DATA: [&str; 5] = [
+    "/etc/systemd/system/multi-user.target.wants/muster-first-boot.service",
+    "/etc/systemd/system/multi-user.target.wants/muster-restic.service",
+    "/etc/systemd/system/muster-first-boot.service",
+    "/etc/systemd/system/muster-restic.service",
+    "/etc/muster/first-boot.sh",
+];
 const PROGRAM: &str = "/usr/local/bin/muster";
 pub(super) const DATA: &str = "/var/lib/muster-agent";
 /// Signs of a control node on this machine, which needs the program too.
@@ -68,7 +76,7 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
     let files = configured.iter().filter_map(|path| path.to_str());
     let mut kept = Vec::from_iter(files.map(|path| (path, "a configuration wrote it".to_owned())));
     kept.extend(folder.remove(arguments.volumes)?.map(|why| (DATA, why)));
-    SETTINGS.into_iter().chain([JOBS_UNIT, LINK, UNIT]).try_for_each(remove)?;
+    SETTINGS.into_iter().chain(OF_USER_DATA).chain([JOBS_UNIT, LINK, UNIT]).try_for_each(remove)?;
     // It stays if it has other files.
     drop(fs::remove_dir("/etc/muster"));
     if NODE.iter().any(|sign| Path::new(sign).exists()) {

@@ -55,8 +55,8 @@ impl HostFolder {
             Some(Path::new(SETTINGS_FILE)).filter(|file| variables.is_some() && file.exists());
         let managed = agent::machine::managed_settings(data);
         let pairs = own.clone().into_iter().collect();
-        let settings =
-            AgentSettings::load_managed(file, pairs, consent::flags(data), &managed).ok();
+        let consents = AgentSettings::consents(data, file, own.clone());
+        let settings = AgentSettings::load_managed(file, pairs, consents, &managed).ok();
         if let (Some(Ok(variables)), Some(settings)) = (&mut variables, &settings) {
             prefer_proxy_settings(variables, settings);
         }

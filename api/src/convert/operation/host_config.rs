@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// Most hosts that a remedy names.
 const NAMED_MAX: usize = 20;
-const LOCKED: &str = "it is locked; run `muster agent allow managed` on it, and restart its agent";
+const LOCKED: &str = "it is locked; as root there, run `touch /var/lib/muster-agent/allow-managed && systemctl restart muster-agent`";
 
 /// The status of a configuration's operation while no run fails or runs. It follows from the hosts, because a run
 /// is queued only some time after a change, and never on a locked host.

@@ -1,7 +1,7 @@
 //! Changes of configurations, and the operations that follow them.
 
 use crate::{
-    ConfigRollout, ConfigVersion, Draft, Event, Grant, Host, HostAction, HostConfig, Name, Object,
+    ConfigRollout, ConfigVersion, Draft, Event, Host, HostAction, HostConfig, Name, Object,
     ObjectKind, ObjectSpec, Operation, Rejection, Secret,
     decide::{Decision, check, check::CheckResult, package::in_use},
     host_config::ConfigView,
@@ -55,24 +55,20 @@ impl Decision<'_> {
         with_remedy(rejection, "apply or delete the HostConfig instead")
     }
 
-    /// Leaves to admins a change by which configurations give a host more than `had`. A host that has never had work
-    /// is exempt, because operators install and replace machines.
-    pub(in crate::decide) fn check_gained_grants(
+    /// Leaves to admins a change that brings a host a configuration beyond `had`, because any setting or file may
+    /// widen its permissions. A host that has never had work is exempt, because operators install and replace machines.
+    pub(in crate::decide) fn check_gained_configs(
         &self,
         tenant: &Name,
         host: &Host,
-        had: &BTreeSet<Grant>,
+        had: &BTreeSet<Name>,
     ) -> CheckResult {
         if !host.is_managed() || host.is_unused() {
             return Ok(());
         }
-        let is_gained = |grant: &Grant| {
-            !host.has_grant(grant) && !had.iter().any(|given| given.includes(grant))
-        };
-        let gained = self.state.configured_grants(tenant, host).into_iter().find(is_gained);
-        let Some(grant) = gained else { return Ok(()) };
-        let name = &host.meta.name;
-        let message = format!("a configuration would give host {name} the permission {grant}");
+        let has = self.state.selecting_configs(tenant, host);
+        let Some(config) = has.difference(had).next() else { return Ok(()) };
+        let message = format!("host {} would get the configuration {config}", host.meta.name);
         self.need_admin_of_hosts(tenant, message)
     }
 
@@ -172,7 +168,7 @@ impl Decision<'_> {
         spare: &Name,
     ) -> CheckResult {
         let machine = self.need_host(tenant, spare)?.clone();
-        let had = self.state.configured_grants(tenant, &machine);
+        let had = self.state.selecting_configs(tenant, &machine);
         let names_old =
             |row: &&Object| as_config(&row.spec).is_some_and(|config| config.hosts.contains(old));
         let rows = self.state.objects_of(tenant, ObjectKind::HostConfig).filter(names_old);
@@ -187,7 +183,7 @@ impl Decision<'_> {
                 self.write_config_operation(tenant, &meta.name, false);
             }
         }
-        self.check_gained_grants(tenant, &machine, &had)
+        self.check_gained_configs(tenant, &machine, &had)
     }
 
     /// Rejects a change that takes a permission from a job, which would fail only at its next start.

@@ -46,18 +46,17 @@ impl State {
 }
 
 impl Decision<'_> {
-    /// Judges the permissions that the new labels of a region or site would bring its hosts, before they are handed down.
-    pub(super) fn check_grants_below(
+    /// Judges the configurations that the new labels of a region or site would bring its hosts, before they are handed down.
+    pub(super) fn check_configs_below(
         &self,
         tenant: &Name,
         kind: ObjectKind,
         name: &Name,
     ) -> CheckResult {
         let state = &self.state;
-        let allows_by_label = state
-            .host_configs(tenant)
-            .any(|(_, config)| !config.selector.is_empty() && !config.content.allow.is_empty());
-        if !allows_by_label || state.may_choose_programs(&self.context.caller, tenant) {
+        let selects_by_label =
+            state.host_configs(tenant).any(|(_, config)| !config.selector.is_empty());
+        if !selects_by_label || state.may_choose_programs(&self.context.caller, tenant) {
             return Ok(());
         }
         for host in state.hosts_below(tenant, kind, name) {
@@ -66,7 +65,11 @@ impl Decision<'_> {
             if labels != *before.inherited {
                 let mut after = before.clone();
                 after.inherited.0 = labels;
-                self.check_gained_grants(tenant, &after, &state.configured_grants(tenant, before))?;
+                self.check_gained_configs(
+                    tenant,
+                    &after,
+                    &state.selecting_configs(tenant, before),
+                )?;
             }
         }
         Ok(())

@@ -173,7 +173,10 @@ fn uninstall_keeps_volumes(machine: &Machine, line: &str) {
     machine.fails("muster agent uninstall --volumes", "deletes the volumes acme/kiosk-7/");
     assert_eq!(machine.job(), job);
     let save = format!("tar -cPf /tmp/line.tar {}", OF_THE_LINE.join(" "));
-    machine.says(&format!("{save}; muster agent uninstall --yes"), "because it has 1 volume");
+    let restic = "/etc/systemd/system/muster-restic.service";
+    let script = format!("{save}; touch {restic}; muster agent uninstall --yes");
+    machine.says(&script, "because it has 1 volume");
+    assert!(!machine.has(restic));
     assert!(has_sales(machine) && machine.job().is_empty());
     assert!(!OF_THE_LINE.iter().chain(&[LINK, "/etc/muster"]).any(|path| machine.has(path)));
 
