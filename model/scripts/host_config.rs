@@ -33,7 +33,7 @@ pub(crate) fn report(
         }
     }
     let profile = Box::new(HostProfile {
-        facts,
+        facts: *facts,
         capacity: row.capacity,
         drivers: row.drivers.clone(),
         fenced: row.fenced,
