@@ -138,14 +138,25 @@ impl<'a> ConfigView<'a> {
         if has_worked { self.rollout.current.as_ref() } else { self.rollout.proven.as_ref() }
     }
 
+    /// Whether a new machine has taken over the failure of an earlier one, and can get the version before it.
+    /// Only an earlier machine can have had jobs.
+    fn has_inherited_failure(&self, host: &Host) -> bool {
+        host.failed_try(self.uid).is_some_and(HostRun::had_jobs)
+            && host.awaits(&self.rollout.name)
+            && self.rollout.proven.is_some()
+            && self.current_for(host).is_some()
+    }
+
     /// The version that a new host gets out of turn, so that a slow or halted wave does not keep it from its jobs.
     fn proven_for(&self, host: &Host) -> Option<&'a ConfigVersion> {
+        if self.has_inherited_failure(host) {
+            return self.rollout.proven.as_ref();
+        }
         let is_new = host.awaits(&self.rollout.name) && host.failed_try(self.uid).is_none();
         let current = self.current_for(host).filter(|_| is_new)?;
         // Its earlier machine may have been the only proof, and has taken the stamp with it.
         let is_proof = |run: &HostRun| {
-            (run.uid, run.state) == (self.uid, HostRunState::Succeeded)
-                && run.check.as_ref().is_some_and(|check| check.had_jobs)
+            (run.uid, run.state) == (self.uid, HostRunState::Succeeded) && run.had_jobs()
         };
         if host.runs.iter().any(is_proof) && !self.is_halted() {
             return Some(current);
@@ -164,9 +175,10 @@ impl<'a> ConfigView<'a> {
     }
 
     fn needs_run(&self, host: &Host, now: Timestamp) -> bool {
-        let is_over = |run: &HostRun| {
-            matches!(run.state, HostRunState::Succeeded | HostRunState::Skipped)
-                && run.since.plus_ms(PAUSE_MS) <= now
+        let is_over = |run: &HostRun| match run.state {
+            HostRunState::Succeeded | HostRunState::Skipped => run.since.plus_ms(PAUSE_MS) <= now,
+            HostRunState::Failed => self.has_inherited_failure(host),
+            HostRunState::Waiting | HostRunState::Running => false,
         };
         host.runs.iter().rfind(|run| run.uid == self.uid).is_none_or(is_over)
             && self.is_missing_on(host)
@@ -214,6 +226,7 @@ impl<'a> ConfigView<'a> {
         if !steps.is_empty()
             || self.is_halted()
             || !self.hosts_in(HostRunState::Waiting).any(may_begin)
+            || self.hosts_in(HostRunState::Waiting).any(|host| self.has_inherited_failure(host))
         {
             return steps;
         }
@@ -234,6 +247,19 @@ impl<'a> ConfigView<'a> {
 }
 
 impl State {
+    /// Whether a run that begins now gives a new machine the version before the one that failed on its host.
+    pub(crate) fn runs_after_inherited_failure(
+        &self,
+        tenant: &Name,
+        host: &Name,
+        run: &HostRun,
+    ) -> bool {
+        let at = (tenant.clone(), ObjectKind::Operation, run.operation.clone());
+        let view = self.objects.get(&at).and_then(|row| ConfigView::new(self, tenant, row));
+        let (Some(view), Some(host)) = (view, self.host(tenant, host)) else { return false };
+        view.has_inherited_failure(host)
+    }
+
     /// Whether a row is the operation of a deleted configuration that has left all hosts.
     pub fn is_config_removed(&self, tenant: &Name, row: &Object, now: Timestamp) -> bool {
         let ObjectSpec::Operation(operation) = &row.spec else { return false };

@@ -43,6 +43,11 @@ impl HostRun {
     pub fn watched(&self) -> Option<(Timestamp, u64)> {
         self.check.as_ref()?.reported.filter(|_| !self.state.has_ended())
     }
+
+    /// Whether its host had healthy jobs when it began.
+    pub(crate) fn had_jobs(&self) -> bool {
+        self.check.as_ref().is_some_and(|check| check.had_jobs)
+    }
 }
 
 impl Host {
@@ -50,6 +55,12 @@ impl Host {
     pub(crate) fn failed_try(&self, operation: Uid) -> Option<&HostRun> {
         let last = self.runs.iter().rfind(|run| run.uid == operation && run.state.has_ended());
         last.filter(|run| run.state == HostRunState::Failed)
+    }
+
+    /// The failure of an earlier machine that a run cannot disprove, because it has another version. A retry keeps `had_jobs`.
+    pub(crate) fn failure_behind(&self, run: &HostRun) -> Option<&HostRun> {
+        let is_first_work = run.action == HostAction::Configure && !run.had_jobs();
+        self.failed_try(run.uid).filter(|failed| is_first_work && failed.had_jobs())
     }
 }
 

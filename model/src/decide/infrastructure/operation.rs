@@ -182,7 +182,9 @@ impl Decision<'_> {
                 let mut check = self.state.run_check(tenant, host);
                 // The jobs that a failed try has broken have to run again.
                 let failed = self.state.host(tenant, host).and_then(|row| row.failed_try(run.uid));
-                if let Some(before) = failed.and_then(|run| run.check.as_ref()) {
+                if self.state.runs_after_inherited_failure(tenant, host, run) {
+                    check.had_jobs = false;
+                } else if let Some(before) = failed.and_then(|run| run.check.as_ref()) {
                     check.unhealthy.retain(|key| before.unhealthy.contains(key));
                     check.had_jobs |= before.had_jobs;
                 }
@@ -263,6 +265,12 @@ impl Decision<'_> {
         let text = check::cut(text, TEXT_MAX_BYTES);
         let is_checked = run.check.is_some() && !PlantedBug::TrustHostReport.is_planted();
         let action = run.action;
+        let halt = row.failure_behind(run).map(|failed| {
+            format!(
+                "it has the last version that worked, but its earlier machine failed: {}",
+                failed.text
+            )
+        });
         let is_meant = |run: &HostRun| run.id == id && run.state == HostRunState::Running;
         match (state, run.watched()) {
             (HostRunState::Waiting, _) | (HostRunState::Running, Some(_)) => {
@@ -299,6 +307,12 @@ impl Decision<'_> {
         if (action, state) == (HostAction::RemoveKubernetes, HostRunState::Succeeded) {
             self.drop_charts(tenant, host);
         }
-        done("", self.change_run(tenant, host, is_meant, (state, text)))
+        let next = match &halt {
+            Some(halt) if state == HostRunState::Succeeded => {
+                (HostRunState::Failed, check::cut(halt, TEXT_MAX_BYTES))
+            }
+            _ => (state, text),
+        };
+        done("", self.change_run(tenant, host, is_meant, next))
     }
 }

@@ -26,6 +26,8 @@ impl State {
             "waits, because the host is out of contact"
         } else if row.is_some_and(|row| row.agent_lacks(16)) {
             "waits for an upgrade of the agent"
+        } else if row.is_some_and(|row| self.awaited_config(tenant, row).is_some()) {
+            "waits for the host's configurations"
         } else if set.restore.source.options.kept.is_none()
             && (self.is_before(18) || !*set.restore.source.options.is_local)
             && self.backup_target(tenant, set.key.clone()).is_none()
