@@ -65,8 +65,8 @@ def hosts():
     return {host["meta"]["name"]: host for host in json.loads(muster("get", "hosts", "-o", "json"))["items"]}
 
 
-def stamp():
-    return next((part["detail"] for part in hosts()[HOST]["facts"]["components"] if (part["kind"], part["name"]) == ("config", "tills")), None)
+def stamp(config="tills"):
+    return next((part["detail"] for part in hosts()[HOST]["facts"]["components"] if (part["kind"], part["name"]) == ("config", config)), None)
 
 
 def page(path):
@@ -152,6 +152,13 @@ def set_wrong_proxy():
     muster(*configure(PROXY_PORT))
 
 
+def add_and_delete_file():
+    muster(*apply("HostConfig", "note", {"all": True, "soak": "1s", "files": {"/etc/till/note": {"text": "note"}}}), "--wait=8m")
+    assert stamp("note")
+    muster("delete", "hostconfig", "note", "--wait=8m")
+    assert not stamp("note"), "the wait has ended before the removal"
+
+
 def back_up():
     muster("secret", "set", "backup-password", f"password={os.urandom(16).hex()}")
     muster(*apply("BackupPolicy", "nightly", {"deployments": ["shop"], "repository": f"rest:http://{ROUTER}:8000", "password": "backup-password"}))
@@ -178,6 +185,7 @@ with world():
         check_till(first, "4001", set())
         done("a stack stores the scanner's barcodes, although the host's profile forbids its web server")
         set_wrong_proxy()
+        add_and_delete_file()
         check_till(first, "4002", {"4001"})
         back_up()
         first.die()

@@ -23,7 +23,7 @@ use api::{rpc, v1};
 use serde_json::{Value, json};
 use std::{path::PathBuf, str::FromStr, time::Duration};
 use tokio::time::Instant;
-use wait::{until_gone, until_volumes_are_gone};
+use wait::{until_config_has_left, until_gone, until_volumes_are_gone};
 
 /// Flags of `muster delete`.
 #[derive(Debug, clap::Args)]
@@ -106,6 +106,7 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     let is_access = |kind| matches!(kind, ResourceKind::RoleBinding | ResourceKind::Token);
     for resource in deleted.iter().filter(|(kind, _)| !is_access(*kind)) {
         until_gone(session, resource, deadline).await?;
+        Box::pin(until_config_has_left(session, resource, deadline)).await?;
         if arguments.volumes {
             until_volumes_are_gone(session, resource, deadline).await?;
         }

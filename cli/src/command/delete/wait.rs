@@ -3,7 +3,9 @@
 use super::Resource;
 use crate::{
     command::{
-        Session, volume,
+        Session,
+        host::operation,
+        volume,
         wait::{Poll, ProgressBar},
     },
     failure::{Failure, exit},
@@ -38,6 +40,20 @@ pub(super) async fn until_gone(
     }
     progress.end();
     Ok(())
+}
+
+/// Waits until the hosts have their earlier files and settings back, if the resource was a host configuration.
+pub(super) async fn until_config_has_left(
+    session: &Session,
+    (_, resource): &Resource,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let mut poll = Poll::until(session, deadline);
+    match operation::wait_for_config(session, resource, &mut poll).await {
+        // Its operation is deleted after the last host.
+        Err(missing) if missing.code == "NOT_FOUND" => Ok(()),
+        result => result,
+    }
 }
 
 /// Waits until the hosts have removed the volumes of a deleted deployment.

@@ -127,7 +127,8 @@ pub(in crate::command) async fn start(
             let resource = OPERATION.resource(&session.client.tenant().await?, &name)?;
             let found = follow(session, &resource, &mut Poll::new(session, span)).await?;
             describe(session, &found)?;
-            result_of(session, &name, &found)
+            let remedy = format!("repair the host, and run `muster retry operation {name}`");
+            result_of(session, &name, &found, &remedy)
         }
         None => Ok(()),
     }
@@ -159,16 +160,32 @@ pub(in crate::command) async fn wait_for_configs(
     let Some(span) = wait.span(session) else { return Ok(()) };
     let mut poll = Poll::new(session, span);
     for resource in resources {
-        let Some((tenant, config)) = resource.split_once("/hostconfigs/") else { continue };
-        let name = format!("config-{config}");
-        let found = follow(session, &format!("{tenant}/operations/{name}"), &mut poll).await?;
-        // Programs get one document, which is the answer to the change.
-        if session.printer.is_for_people() {
-            describe(session, &found)?;
-        }
-        result_of(session, &name, &found)?;
+        wait_for_config(session, resource, &mut poll).await?;
     }
     Ok(())
+}
+
+/// Waits for the operation of a resource, if that is a host configuration.
+pub(in crate::command) async fn wait_for_config(
+    session: &Session,
+    resource: &str,
+    poll: &mut Poll<'_>,
+) -> Result<(), Failure> {
+    let Some((tenant, config)) = resource.split_once("/hostconfigs/") else { return Ok(()) };
+    let name = format!("config-{config}");
+    let found = follow(session, &format!("{tenant}/operations/{name}"), poll).await?;
+    // Programs get one document, which is the answer to the change.
+    if session.printer.is_for_people() {
+        describe(session, &found)?;
+    }
+    let remedy = if found["operation"]["state"] == "FAILED" {
+        format!(
+            "correct the configuration, or repair the host and run `muster retry operation {name}`"
+        )
+    } else {
+        "the configuration is stored, and hosts get it by themselves once they can".to_owned()
+    };
+    result_of(session, &name, &found, &remedy)
 }
 
 /// The operation once it has ended, or the time is over.
@@ -190,7 +207,7 @@ async fn follow(session: &Session, resource: &str, poll: &mut Poll<'_>) -> Resul
     }
 }
 
-fn result_of(session: &Session, name: &str, found: &Value) -> Result<(), Failure> {
+fn result_of(session: &Session, name: &str, found: &Value, remedy: &str) -> Result<(), Failure> {
     let status = &found["operation"];
     let message =
         format!("operation {name} is {}: {}", word(&status["state"]), word(&status["text"]));
@@ -205,12 +222,7 @@ fn result_of(session: &Session, name: &str, found: &Value) -> Result<(), Failure
                 .say(&format!("out of contact, and will follow when they return: {absent}"));
             Ok(())
         }
-        (_, true) => Err(Failure::of(
-            exit::FAILED,
-            "OPERATION_FAILED",
-            message,
-            &format!("repair the host, and run `muster retry operation {name}`"),
-        )),
+        (_, true) => Err(Failure::of(exit::FAILED, "OPERATION_FAILED", message, remedy)),
         (_, false) => Err(Failure::of(
             exit::NOT_REACHED,
             "NOT_REACHED",
