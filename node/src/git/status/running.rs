@@ -1,13 +1,17 @@
 //! Decides whether the applied commit runs. All resources of the source count, also those that an earlier commit changed.
 
-use api::v1::{
-    self,
-    CommitState::{self, Held, Running, Updating},
-    VerdictReason, VerdictState,
+use api::{
+    convert::computed,
+    v1::{
+        self,
+        CommitState::{self, Held, Running, Updating},
+        VerdictReason, VerdictState,
+    },
 };
 use model::{
-    CommitResult, Deployment, ManagedKey, Name, ObjectKind, SeenCommit, SourceSync, State, Targets,
-    TaskOwner, TaskState, Timestamp, limits::COMMIT_CHANGES_KEPT,
+    CommitResult, Deployment, HostConfig, Key, ManagedKey, Name, ObjectKind, ObjectSpec,
+    SeenCommit, SourceSync, State, Targets, TaskOwner, TaskState, Timestamp,
+    limits::COMMIT_CHANGES_KEPT,
 };
 use node_fleet::FleetView;
 
@@ -31,9 +35,11 @@ impl AppliedCommit<'_> {
     /// Its state, and the first reason for it.
     pub(super) fn verdict(&self, outage_end: Option<Timestamp>) -> (CommitState, String) {
         let (mut open, mut note) = (Vec::new(), String::new());
-        for key in self.sync.inventory.keys() {
+        let removed = self.removed_configs();
+        for key in self.sync.inventory.keys().chain(&removed) {
             let found = match key {
                 ManagedKey::Deployment(name) => self.of_deployment(key, name, outage_end),
+                ManagedKey::Object(ObjectKind::HostConfig, name) => self.of_config(name),
                 ManagedKey::Object(kind, name) => self.of_task(*kind, name),
                 _ => None,
             };
@@ -100,6 +106,44 @@ impl AppliedCommit<'_> {
 
     fn may_have_changed(&self, key: &ManagedKey) -> bool {
         self.changed.len() >= COMMIT_CHANGES_KEPT || self.changed.contains(key)
+    }
+
+    /// The configurations that a commit has deleted, and whose operations have yet to take them from the hosts.
+    fn removed_configs(&self) -> Vec<ManagedKey> {
+        let rows = self.state.objects_of(self.tenant, ObjectKind::Operation);
+        let deleted = rows.filter_map(|row| {
+            let ObjectSpec::Operation(operation) = &row.spec else { return None };
+            let rollout =
+                operation.config.as_deref().filter(|rollout| rollout.current.is_none())?;
+            Some(ManagedKey::Object(ObjectKind::HostConfig, rollout.name.clone()))
+        });
+        let was_managed = |key: &ManagedKey| {
+            self.sync.commits.iter().any(|seen| {
+                matches!(&seen.result, CommitResult::Applied { changed, .. } if changed.contains(key))
+            })
+        };
+        deleted.filter(was_managed).collect()
+    }
+
+    /// The obstacle of a host configuration, by the status of its operation.
+    fn of_config(&self, name: &Name) -> Option<Obstacle> {
+        let operation = HostConfig::operation_name(name);
+        let key = Key::Object(self.tenant.clone(), ObjectKind::Operation, operation);
+        let mut object = v1::Object::default();
+        computed::add_status(self.state, &key, self.now, 0, &mut object);
+        let status = object.operation?;
+        let is_stored = self.state.object(self.tenant, ObjectKind::HostConfig, name).is_some();
+        let (verdict, words) = match status.state.as_str() {
+            "SUCCEEDED" => return None,
+            // It may be meant for later hosts.
+            "ACTIVE" if is_stored => return None,
+            _ if status.done => (Running, "has reached the hosts in contact"),
+            _ if status.finished => (Held, "did not reach all hosts"),
+            _ if is_stored => (Updating, "is on its way"),
+            _ => (Updating, "is being removed"),
+        };
+        let separator = if status.text.is_empty() { "" } else { ": " };
+        Some((verdict, format!("configuration {name} {words}{separator}{}", status.text)))
     }
 
     /// The obstacle of a database or a task. The runs of a schedule say nothing about a commit.

@@ -1,5 +1,6 @@
 //! A source that manages the deployment of a small fleet whose agents the test plays.
 
+mod host_config;
 mod readers;
 
 use super::{Present, status_of};
