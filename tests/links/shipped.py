@@ -172,6 +172,7 @@ def replace(spare):
     assert list(hosts()) == [HOST], list(hosts())
     assert stamp() and proxy.tunnels > tunnels
     close_direct_way()
+    muster("status", "shop", "--wait=8m")
 
 
 with world():
