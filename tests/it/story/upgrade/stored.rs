@@ -17,10 +17,11 @@ const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures")
 const THEN_S: u64 = 1_798_459_200;
 /// Fields that change when a cluster runs without its agents: times, contact and status. A restored
 /// cluster gives every agent its orders again.
-const CHANGING: [&str; 12] = [
+const CHANGING: [&str; 13] = [
     "contact",
     "due_at",
     "health",
+    "health_text",
     "order",
     "progress_since",
     "revision",
