@@ -212,6 +212,7 @@ export type AgentToken = {
   approval: boolean;
   cluster_per_host: boolean;
   host?: string;
+  for_image?: boolean;
 };
 
 export type Alert = {
@@ -425,6 +426,8 @@ export type ApproveHostRequest = {
   resource: string;
   validate_only: boolean;
   request_id: string;
+  as_host?: string;
+  site?: string;
 };
 
 export type ApproveLoginRequest = {
@@ -1619,6 +1622,7 @@ export type HostReplacement = {
   volumes: ReplacedVolume[];
   host_paths: string[];
   allow: string[];
+  keeps_name?: boolean;
 };
 
 export type HostRun = {
