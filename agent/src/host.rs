@@ -11,6 +11,7 @@ pub(crate) mod mounts;
 pub mod naming;
 pub mod restart;
 pub(crate) mod route;
+pub(crate) mod service;
 
 use model::Component;
 

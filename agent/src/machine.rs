@@ -27,7 +27,6 @@ pub use restart::adopt_proxy;
 pub(crate) use restart::{reap_inherited, restart};
 pub(crate) use runner::OperationRunner;
 pub use units::pause_after_rejection;
-pub(crate) use units::show_on_console;
 
 use api::v1;
 use model::{HostAction, InstalledKubernetes};

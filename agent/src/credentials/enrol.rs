@@ -258,7 +258,7 @@ pub async fn enrol<F: Network>(
                     if error.reason == api::reason::WAITING_FOR_APPROVAL {
                         if shown_at.is_none_or(|at| at.elapsed() >= SHOW_EVERY) {
                             shown_at = Some(Instant::now());
-                            crate::machine::show_on_console(&error.message);
+                            crate::host::service::show_on_console(&error.message);
                         }
                         break;
                     }

@@ -5,12 +5,11 @@
 
 use super::{OperationInput, OperationOutput, journal, probation, programs};
 use crate::credentials::enrol::EnrolError;
-use nix::libc::{O_NOCTTY, O_NONBLOCK};
+use crate::host::service::{RUNTIME_UNITS, own_service};
 use std::{
     collections::BTreeSet,
-    fs,
-    io::{self, Write},
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    fs, io,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -26,7 +25,6 @@ const EARLIER_UNIT: &str = include_str!("../../../packaging/earlier-agent-unit")
 const JOBS_UNIT: &str = include_str!("../../../packaging/jobs.service.in");
 /// The earlier setting that also binds privileged containers and host commands.
 const FILTER: &str = "SystemCallFilter=~@module @reboot @swap";
-const RUNTIME_UNITS: &str = "/run/systemd/system";
 
 /// Names of problems of the host.
 const NO_ORDERLY_STOP: &str = "a shutdown would kill its jobs";
@@ -36,41 +34,11 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(120);
 const REJECTION_PAUSE: Duration = Duration::from_secs(30);
 
-/// The system service as which systemd seems to have started this process.
-fn own_service() -> Option<String> {
-    // An orphan of another service, such as cron, has the same parent, but leads no session.
-    let is_main = std::os::unix::process::parent_id() == 1
-        && nix::unistd::getsid(None) == Ok(nix::unistd::getpid());
-    if !is_main || !Path::new(RUNTIME_UNITS).exists() {
-        return None;
-    }
-    service_of(&fs::read_to_string("/proc/self/cgroup").ok()?).map(str::to_owned)
-}
-
-fn service_of(cgroups: &str) -> Option<&str> {
-    let service = cgroups.split(['/', '\n']).find(|part| part.ends_with(".service"));
-    service.filter(|name| !name.starts_with("user@"))
-}
-
 /// Delays the end of an agent whose token was rejected, which systemd would start again every second.
 pub async fn pause_after_rejection(error: &EnrolError, until: impl Future<Output = ()>) {
     if matches!(error, EnrolError::Rejected { .. }) && own_service().is_some() {
         tracing::error!(%error, pause = ?REJECTION_PAUSE, "the agent tries again after a pause");
         _ = timeout(REJECTION_PAUSE, until).await;
-    }
-}
-
-/// Shows a line to a person at the machine who cannot log in. An agent that was started by hand has its log for that.
-pub(crate) fn show_on_console(text: &str) {
-    if own_service().as_deref() != Some("muster-agent.service") {
-        return;
-    }
-    let line = format!("\r\nmuster: {}\r\n", text.replace(char::is_control, " "));
-    // A stopped terminal must not stop the agent.
-    let console =
-        fs::File::options().write(true).custom_flags(O_NOCTTY | O_NONBLOCK).open("/dev/console");
-    if let Err(error) = console.and_then(|mut console| console.write_all(line.as_bytes())) {
-        tracing::debug!(%error, "could not write to the console");
     }
 }
 
@@ -239,10 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_system_service_gets_units() {
-        assert_eq!(service_of("2:cpu:/\n0::/system.slice/edge.service\n"), Some("edge.service"));
-        assert_eq!(service_of("0::/user.slice/user@0.service/app.slice/edge.service\n"), None);
-        assert_eq!(service_of("0::/user.slice/session-1.scope\n"), None);
+    fn only_the_main_process_has_its_unit_file() {
         let shown = "MainPID=71\nFragmentPath=/etc/edge.service\n";
         assert_eq!(unit_file_of(shown, 71), Some(PathBuf::from("/etc/edge.service")));
         assert_eq!(unit_file_of(shown, 7), None);
