@@ -173,6 +173,7 @@ fn has_no_other_end(path: &str) -> bool {
         "GitSources/",
         "IdentityProviders/",
         "Logins/",
+        "Infrastructure/Allow",
         "Infrastructure/Retry",
         "Backups/Forget",
         "Backups/History",

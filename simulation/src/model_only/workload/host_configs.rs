@@ -5,18 +5,18 @@
 use super::features::{Feature, TENANT, apply_object, connected_hosts, some_host};
 use crate::{
     model_only::simulation::ModelSimulation,
-    names::{draft, name},
+    names::{draft, name, operator},
     rng::Rng,
 };
 use model::{
-    Command, Component, ConfigContent, ConfigFile, ConfigStanding, Host, HostAction, HostConfig,
-    HostRun, HostRunState, HostState, InfrastructureCommand, Name, ObjectKind, ObjectSpec,
-    Revision, State, Timestamp,
+    Caller, Command, Component, ConfigContent, ConfigFile, ConfigStanding, Host, HostAction,
+    HostConfig, HostRun, HostRunState, HostState, InfrastructureCommand, Name, ObjectKind,
+    ObjectSpec, Revision, Role, Scope, State, Timestamp,
 };
 use std::collections::BTreeMap;
 
 pub(super) const FEATURE: Feature =
-    Feature { name: "host configurations", request, work, unfinished, ..Feature::EMPTY };
+    Feature { name: "host configurations", found, request, work, unfinished, ..Feature::EMPTY };
 
 /// The label that the configuration `tills` selects.
 const LABEL: &str = "model";
@@ -51,6 +51,13 @@ impl HeldConfigs {
             stamps.map(|(config, stamp)| component(Component::CONFIG, config.as_str(), stamp));
         stamps.chain([component(Component::MANAGED, age, "")]).collect()
     }
+}
+
+/// Makes the simulated user an admin of the tenant.
+fn found() -> Vec<Command> {
+    let Caller::Operator(operator) = operator() else { return Vec::new() };
+    let (scope, more_roles) = (Scope::Tenant(name(TENANT)), Default::default());
+    vec![Command::BindRole { operator, scope, role: Role::Admin, more_roles }]
 }
 
 fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {

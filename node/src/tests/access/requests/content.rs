@@ -338,7 +338,13 @@ pub(super) async fn infrastructure(path: &str, channel: Channel) -> Result<(), S
         );
     }
     if path.ends_with("Allow") {
-        let asked = v1::AllowRequest { tenant: "acme".to_owned(), ..Default::default() };
+        let asked = v1::AllowRequest {
+            tenant: "acme".to_owned(),
+            allow: vec!["reboot".to_owned()],
+            all: true,
+            validate_only: true,
+            ..Default::default()
+        };
         return ask!(channel, infrastructure_client::InfrastructureClient.allow(asked));
     }
     let asked = v1::RetryOperationRequest {
