@@ -44,7 +44,7 @@ fn consent(fleet: &mut Fleet) {
         detail: String::new(),
     });
     let profile = Box::new(HostProfile {
-        facts,
+        facts: *facts,
         capacity: row.capacity,
         drivers: row.drivers.clone(),
         fenced: row.fenced,
