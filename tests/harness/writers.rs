@@ -204,6 +204,7 @@ async fn run_lane(
         let acknowledged = done.then(|| (noted.port.load(Ordering::SeqCst), now_ns()));
         attempts.push(TenantWrite { tenant, text, server, began_ns, acknowledged });
         if !done {
+            eprintln!("write {number} of {lane} through {addr} has failed: {answer:?}");
             break;
         }
     }

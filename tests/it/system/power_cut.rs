@@ -67,8 +67,8 @@ pub(crate) fn record_of(
     size: (usize, usize),
 ) -> Option<Recording> {
     let recorder = Recorder::build()?;
-    let mut settings = ClusterSettings::new(nodes);
-    settings.env = busy_files();
+    let mut settings = ClusterSettings::new(nodes).patient();
+    settings.env.extend(busy_files());
     settings.env.extend(recorder.env());
     settings.env.extend(env);
     settings.place = Some(recorder.under().to_owned());
@@ -77,7 +77,7 @@ pub(crate) fn record_of(
     let operator = recorder.under().join("operator");
     copy(&cluster.nodes[0].folder.join("admin"), &operator);
     let writers = Writers::run("w", &servers, &operator, size);
-    assert_eq!(writers.acknowledged(), size.0 * size.1, "{:?}", writers.attempts.last());
+    assert_eq!(writers.acknowledged(), size.0 * size.1);
     let pids = cluster.nodes.iter().map(|node| node.process.as_ref().expect("it runs").pid());
     let files: Vec<_> = pids.map(|pid| recorder.trace(pid)).collect();
     // The node marks the end of its log after a quiet while.
