@@ -125,7 +125,7 @@ fn onboard(cluster: &mut Cluster, steps: &mut Steps) {
     steps.done("they join with one token, and the deployment of a region's label appears");
     launch(cluster, "stranger", &token);
     until("an unknown machine waits", 30, || {
-        run(cluster, &["get", "hosts"]).ok().contains("muster host approve")
+        run(cluster, &["get", "hosts"]).ok().contains("waits for approval: code ")
     });
     approve_stranger(cluster);
     steps.done("an unknown machine joins after its approval");
@@ -150,7 +150,7 @@ fn approve_stranger(cluster: &Cluster) {
     let status = || run(cluster, &["status"]).ok();
     assert!(status().contains("Host debian waits for approval"));
     let listed = run(cluster, &["get", "hosts"]).ok();
-    assert!(listed.contains("waits for approval: code ") && listed.contains(", from "), "{listed}");
+    assert!(listed.contains(", from "), "{listed}");
     let updates = cluster.root().join("machine-stranger/updates");
     fs::remove_file(&updates).unwrap();
     run(cluster, &["host", "approve", "debian"]).ok();
