@@ -1,5 +1,5 @@
-//! The stack of `examples/compose` takes writes on an emulated Debian, through an upgrade from 0.17.0, a reboot, a power
-//! cut and a full disk.
+//! The stack of `examples/compose` takes writes on an emulated Debian, through an upgrade from 0.17.0, a first
+//! configuration, a reboot, a power cut and a full disk.
 
 mod guest;
 mod os_updates;
@@ -12,11 +12,23 @@ use super::{
 use crate::BINARY;
 use guest::Guest;
 use serde_json::Value;
-use std::{collections::BTreeSet, env, fs, path::PathBuf, process::Command};
-use tests::{Process, until, until_some};
+use std::{collections::BTreeSet, env, fs, os::unix::fs::symlink, path::PathBuf, process::Command};
+use tests::{CommandOutput, Process, until, until_some};
 
 const DATABASE: &str = "readings/east/db/0";
 const SETTINGS: &str = r#"[host]\nallow_upgrade = true\nreboot_command = "systemctl reboot"\n"#;
+/// The installed program of 0.17.0 would reject this setting in `agent.toml`.
+const CONFIG: &str = r#"apiVersion: muster/v1
+kind: HostConfig
+metadata: {name: shop}
+spec:
+  all: true
+  settings:
+    host.allow_reboot: "true"
+  files:
+    /etc/shop.conf:
+      text: "till=${host.name}"
+"#;
 /// Unlike the example's POST, this answers after the commit. The rows are long, so that they soon need more of the disk.
 const PUT: &str = r#"def do_PUT(self):
         query("insert into readings values (rpad(%s, 1900)) returning 1", self.path[1:])
@@ -129,9 +141,41 @@ impl Site {
         assert_eq!(self.job_pids(), before, "the upgrade has restarted a job");
     }
 
+    fn database_pids(&self) -> Value {
+        let text = self.guest.sh("cat /var/lib/muster-agent/jobs/readings.db.*/state.json");
+        serde_json::from_str::<Value>(&text).unwrap()["pids"].take()
+    }
+
+    /// Follows "Unlock an existing fleet" of the manual, and applies a configuration.
+    fn configure(&mut self) {
+        let (pids, settings) = (self.database_pids(), self.guest.sh("cat /etc/muster/agent.toml"));
+        assert!(pids[0].is_number(), "the database has no process");
+        self.muster(&["cluster", "label", "east", "kind=shop"]);
+        let cluster = &self.story.cluster;
+        let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
+        symlink(examples, cluster.root().join("examples")).unwrap();
+        fs::write(cluster.root().join("shop.yaml"), CONFIG).unwrap();
+        let (admin, server) = (cluster.nodes[0].folder.join("admin"), cluster.client_addr(0));
+        for line in [
+            "image init ./examples/host-config/consent",
+            "run ./consent-image --user root --selector kind=shop --every-host --parallel 10 --idempotent --name consent",
+            "describe task/consent",
+            "apply -f shop.yaml --wait=10m",
+        ] {
+            let mut command = cluster.command(&admin, &server, &["-t", "acme"]);
+            command.args(line.split(' ')).current_dir(cluster.root());
+            CommandOutput::of(&command.output().unwrap()).ok();
+        }
+        assert_eq!(self.guest.sh("cat /etc/shop.conf"), "till=east");
+        self.serves_all_rows("a task gives the consent, and a configuration applies");
+        assert_eq!(self.database_pids(), pids, "the database has restarted");
+        assert_eq!(self.guest.sh("cat /etc/muster/agent.toml"), settings);
+    }
+
     fn reboot(&mut self) {
         self.muster(&["host", "reboot", "east", "--soak=1s", "--wait=10m"]);
         self.serves_all_rows("a reboot");
+        assert_eq!(self.guest.sh("cat /etc/shop.conf"), "till=east");
         // Only the image's stop signal asks for a fast shutdown. The SIGTERM of systemd asks for a smart one.
         let log = self.database_log();
         assert!(log.contains("received fast shutdown request"), "{log}");
@@ -168,6 +212,7 @@ impl Drop for Site {
         if std::thread::panicking() {
             for words in [
                 ["describe", "host", "east"],
+                ["describe", "task", "consent"],
                 ["get", "jobs", "-owide"],
                 ["logs", DATABASE, "--tail=40"],
             ] {
@@ -194,6 +239,7 @@ fn a_host_keeps_its_rows_without_a_repair() {
     site.install();
     let _writer = site.deploy();
     site.upgrade();
+    site.configure();
     site.reboot();
     site.power_cut();
     site.full_disk();

@@ -56,8 +56,9 @@ impl Site {
         );
         let status = run(&self.cluster, &["status"]).stdout;
         assert!(status.contains("host.check_command fails"), "{status}");
-        let events = run(&self.cluster, &["get", "events"]).ok();
-        assert!(events.contains("halts operation blocked"), "{events}");
+        until("the halt is an event", 60, || {
+            run(&self.cluster, &["get", "events"]).ok().contains("halts operation blocked")
+        });
         run(&self.cluster, &["delete", "operation", "blocked", "--yes"]).ok();
         self.steps.done("an unreachable mirror fails the host");
     }
