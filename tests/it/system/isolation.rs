@@ -41,7 +41,7 @@ fn executable_is_root_only_if_it_asks_and_its_host_allows_that() {
     deploy("--name plain --cluster open").ok();
     deploy("--name asks --cluster open --user root").ok();
     let denied = deploy("--name denied --cluster strict --user root");
-    assert!(format!("{denied:?}").contains("muster host allow root"), "{denied:?}");
+    assert!(format!("{denied:?}").contains("muster agent allow root"), "{denied:?}");
     prints("plain", "open 65534");
     prints("asks", "open 0");
     assert!(cluster.guard_pids(0).is_empty());
