@@ -250,7 +250,7 @@ def rename_behind_nginx():
         serve = ["sh", "-c", f"echo {name} >index.html; exec python3 -m http.server"]
         api = {"image": "python:debian", "container_name": "shop-api", "command": serve, "stop_grace_period": "5s"}
         Path("proxied/compose.yaml").write_text(json.dumps({"services": {"proxy": proxy, name: api}}))
-        muster("deploy", "proxied", "--cluster", "shop", "--wait=5m")
+        muster("deploy", "proxied", "--cluster", "shop", "--allow-removal", "service", "--wait=5m")
         until(f"nginx reaches {name}", 30, lambda: outcome(lambda: urlopen("http://127.0.0.1:8080", timeout=5).read()) == f"{name}\n".encode())  # noqa: B023
         starts.add(muster("exec", "proxied/shop/proxy/0", "--", "cat", "/proc/1/stat").split()[21])
     assert len(starts) == 1, "nginx has restarted"
