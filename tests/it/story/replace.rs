@@ -295,7 +295,7 @@ fn dead_machine_and_control_plane_return_with_their_data() {
     story.muster(&format!("secret set pg password={PASSWORD}"));
     story.muster("secret set backup-password password=of-the-sites-backups");
     story.muster(&format!(
-        "secret set backup-login {}",
+        "secret set backup-login-north {}",
         LOGIN.map(|(key, value)| format!("{key}={value}")).join(" ")
     ));
     // The manual's commands name no port, so the job needs a fixed one in `PGPORT`.
