@@ -134,7 +134,12 @@ impl Site {
             level == Some(model::FEATURE_LEVEL_MAX as u64)
         });
         let version = env!("CARGO_PKG_VERSION");
-        let programs = image(cluster, "muster", version, &fs::read(BINARY).unwrap(), false);
+        // Symbols are half of a debug build, and the emulated machine downloads slowly.
+        let stripped = cluster.root().join("stripped");
+        assert!(
+            Command::new("strip").arg("-o").arg(&stripped).arg(BINARY).status().unwrap().success()
+        );
+        let programs = image(cluster, "muster", version, &fs::read(stripped).unwrap(), false);
         self.muster(&["image", "push", &programs]);
         self.muster(&["host", "upgrade", "east", "--to", version, "--soak=1s", "--wait=10m"]);
         self.serves_all_rows("an upgrade of the control node and the agent");
