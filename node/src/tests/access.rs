@@ -173,7 +173,6 @@ fn has_no_other_end(path: &str) -> bool {
         "GitSources/",
         "IdentityProviders/",
         "Logins/",
-        "Infrastructure/Allow",
         "Infrastructure/Retry",
         "Backups/Forget",
         "Backups/History",
