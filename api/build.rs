@@ -205,8 +205,10 @@ fn requirement(access: &DynamicMessage, streams: bool) -> Result<String, Failure
     if callers.is_empty() {
         return Err("names no kind of caller".into());
     }
+    let limited = access.get_field_by_name("limited").and_then(|field| field.as_bool());
+    let limited = limited.ok_or("no field limited")?;
     Ok(format!(
-        "AccessRule {{ role: {role}, scope: RequiredScope::{scope}, callers: &[{}], streams: {streams} }}",
+        "AccessRule {{ role: {role}, scope: RequiredScope::{scope}, callers: &[{}], streams: {streams}, limited: {limited} }}",
         callers.join(", ")
     ))
 }

@@ -17,6 +17,8 @@ pub struct AccessRule {
     pub callers: &'static [CallerKind],
     /// Whether the request is a stream of messages, whose length the caller decides.
     pub streams: bool,
+    /// Whether a role that is limited to some clusters or deployments is enough, if the service asks for that too.
+    pub limited: bool,
 }
 
 /// The scope in which a caller needs a role.
@@ -81,6 +83,7 @@ pub fn standard(path: &str) -> Option<&'static AccessRule> {
         scope: RequiredScope::Any,
         callers: &[Operator, Agent, Node, Anonymous],
         streams: false,
+        limited: false,
     };
     const REFLECTION: AccessRule = AccessRule { callers: &[Operator], streams: true, ..HEALTH };
     match path {

@@ -91,8 +91,12 @@ pub fn required_labels(text: &str) -> Result<Labels, Rejection> {
 /// # Errors
 /// `FIELD` when [`Selector::parse`] rejects the text, or no cluster could ever match.
 pub fn target_labels(text: &str) -> Result<Labels, Rejection> {
-    let terms = satisfiable(text)?;
-    Ok(pairs(&terms).unwrap_or_else(|_| expression_labels(&terms)))
+    Ok(labels_of(&satisfiable(text)?))
+}
+
+/// Terms as pairs if possible, and otherwise under [`MATCH_KEY`].
+pub(crate) fn labels_of(terms: &LabelExpression) -> Labels {
+    pairs(terms).unwrap_or_else(|_| expression_labels(terms))
 }
 
 /// The form of an expression in the API.
@@ -115,7 +119,7 @@ pub(crate) fn targets(labels: Labels) -> Result<Targets, Rejection> {
     Ok(plain.map_or(Targets::Expression(terms), Targets::Selector))
 }
 
-fn satisfiable(text: &str) -> Result<LabelExpression, Rejection> {
+pub(crate) fn satisfiable(text: &str) -> Result<LabelExpression, Rejection> {
     let Selector(terms) = Selector::parse(text)?;
     if let Some(key) = terms.contradiction() {
         return Err(refuse(format!("the parts of the selector exclude each other for {key}")));

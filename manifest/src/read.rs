@@ -242,11 +242,13 @@ pub fn role(word: &str) -> Result<v1::Role, String> {
         "secrets" => Ok(v1::Role::Secrets),
         "exec" => Ok(v1::Role::Exec),
         "tunnel" => Ok(v1::Role::Tunnel),
+        "support" => Ok(v1::Role::Support),
+        "deployer" => Ok(v1::Role::Deployer),
         "release-manager" | "release_manager" => Ok(v1::Role::ReleaseManager),
         "validator" => Ok(v1::Role::Validator),
         "publisher" => Ok(v1::Role::Publisher),
         _ => Err(
-            "write viewer, secrets, exec, tunnel, publisher, release-manager, operator or admin"
+            "write viewer, support, deployer, secrets, exec, tunnel, publisher, release-manager, operator or admin"
                 .to_owned(),
         ),
     }

@@ -62,7 +62,14 @@ fn bind(words: &mut ScriptWords) -> ParseResult<Command> {
     let (name, scope, word) = (words.name()?, scope(words)?, words.next()?);
     let role = Role::ALL.into_iter().find(|role| role.as_str() == word).ok_or("no such role")?;
     let people = PeopleSelector { provider: words.name()?, claims: take(&mut words.pairs) };
-    let binding = PeopleBinding { name, scope, role, more_roles: Default::default(), people };
+    let binding = PeopleBinding {
+        name,
+        scope,
+        role,
+        more_roles: Default::default(),
+        people,
+        limit: Default::default(),
+    };
     Ok(Command::BindPeople(Box::new(binding)))
 }
 

@@ -164,6 +164,7 @@ fn person(words: &mut ScriptWords) -> ParseResult<Command> {
             operator: words.name()?,
             scope: scope(words)?,
             role: role(words.next()?),
+            limit: Default::default(),
             more_roles: words.rest().into_iter().map(role).collect::<Vec<_>>().into(),
         },
         "unbind" => Command::UnbindRole { operator: words.name()?, scope: scope(words)? },
@@ -298,6 +299,8 @@ fn role(word: String) -> Role {
         "secrets" => Role::Secrets,
         "exec" => Role::Exec,
         "tunnel" => Role::Tunnel,
+        "support" => Role::Support,
+        "deployer" => Role::Deployer,
         "operator" => Role::Operator,
         _ => Role::Admin,
     }

@@ -1,5 +1,9 @@
 //! Roles, role bindings, join tokens and control nodes, as rows of the state.
 
+mod limit;
+
+pub use limit::{BindingLimit, RoleLimit, RoleLimits};
+
 use crate::{
     Added, Meta, Name, NodeId, PeopleSelector, PersonSignIn, State, Timestamp, TokenCreator,
 };
@@ -33,11 +37,17 @@ pub enum Role {
     /// Reads, and connects through hosts to the devices that their agents allow.
     #[serde(serialize_with = "crate::added_variant::<15, _>")]
     Tunnel,
+    /// Reads, restarts jobs, and silences alerts for a day.
+    #[serde(serialize_with = "crate::added_variant::<18, _>")]
+    Support,
+    /// Reads and updates the deployments of its limit, and pushes their images.
+    #[serde(serialize_with = "crate::added_variant::<18, _>")]
+    Deployer,
 }
 
 impl Role {
     /// All roles.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::Viewer,
         Self::Secrets,
         Self::Exec,
@@ -47,6 +57,8 @@ impl Role {
         Self::Admin,
         Self::Publisher,
         Self::Tunnel,
+        Self::Support,
+        Self::Deployer,
     ];
 
     /// Whether this role has all rights of `other`.
@@ -55,7 +67,7 @@ impl Role {
             Self::Viewer => matches!(other, Self::Viewer),
             Self::Secrets => matches!(other, Self::Viewer | Self::Secrets),
             Self::Exec => matches!(other, Self::Viewer | Self::Exec),
-            Self::Tunnel => matches!(other, Self::Viewer | Self::Tunnel),
+            Self::Tunnel | Self::Support | Self::Deployer => other == Self::Viewer || other == self,
             Self::ReleaseManager => matches!(other, Self::Viewer | Self::ReleaseManager),
             Self::Validator | Self::Publisher => other == self,
             Self::Operator => !matches!(
@@ -73,6 +85,8 @@ impl Role {
             Self::Secrets => "secrets",
             Self::Exec => "exec",
             Self::Tunnel => "tunnel",
+            Self::Support => "support",
+            Self::Deployer => "deployer",
             Self::ReleaseManager => "release-manager",
             Self::Validator => "validator",
             Self::Publisher => "publisher",
@@ -165,6 +179,8 @@ pub struct RoleBinding {
     pub more_roles: ExtraRoles,
     /// The people who have the roles in place of an operator.
     pub people: Added<1583, Option<Box<PeopleSelector>>>,
+    /// The part of the tenant to which the roles are limited.
+    pub limit: BindingLimit,
 }
 
 /// The roles of a binding after the first.
@@ -176,9 +192,19 @@ impl RoleBinding {
         iter::once(self.role).chain(self.more_roles.iter().copied())
     }
 
-    /// Whether one of the roles has all rights of `role`.
+    /// Whether one of the roles has all rights of `role`, without a limit.
     pub fn includes(&self, role: Role) -> bool {
-        self.roles().any(|own| own.includes(role))
+        self.limit.is_none() && self.roles().any(|own| own.includes(role))
+    }
+
+    /// The limit, if it is a limited binding in `tenant`.
+    pub fn limit_in(&self, tenant: &Name) -> Option<&RoleLimit> {
+        self.limit.as_deref().filter(|_| matches!(&self.scope, Scope::Tenant(own) if own == tenant))
+    }
+
+    /// The limit, if it is a limited binding in `tenant` that has the rights of `role` there.
+    pub fn limit_for(&self, tenant: &Name, role: Role) -> Option<&RoleLimit> {
+        self.limit_in(tenant).filter(|_| self.roles().any(|own| own.includes(role)))
     }
 
     /// The people who have the roles; `None` for the binding of a local operator.
@@ -186,9 +212,10 @@ impl RoleBinding {
         self.people.0.as_deref()
     }
 
-    /// Whether the roles hold in `tenant`, or in the whole cluster if it is `None`.
+    /// Whether the roles hold in all of `tenant`, or in the whole cluster if it is `None`.
     pub fn holds_in(&self, tenant: Option<&Name>) -> bool {
         match &self.scope {
+            _ if self.limit.is_some() => false,
             Scope::Cluster => true,
             Scope::Tenant(bound) => Some(bound) == tenant,
         }

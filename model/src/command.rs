@@ -203,14 +203,11 @@ pub enum Command {
     AdvanceTime { tenant: Name },
     /// Give an operator roles, in place of those that it has in the scope.
     BindRole {
-        /// The operator.
         operator: Name,
-        /// Scope.
         scope: Scope,
-        /// Role.
         role: Role,
-        /// Further roles.
         more_roles: ExtraRoles,
+        limit: crate::BindingLimit,
     },
     /// Take a role away.
     UnbindRole {

@@ -240,8 +240,8 @@ impl<'a> Decision<'a> {
                 self.report_jobs(tenant, host, *first, items)
             },
             Command::AdvanceTime { tenant } => self.advance_time(tenant),
-            Command::BindRole { operator, scope, role, more_roles } => {
-                self.bind_role(operator, scope, (*role, more_roles))
+            Command::BindRole { operator, scope, role, more_roles, limit } => {
+                self.bind_role(operator, scope, (*role, more_roles), limit)
             }
             Command::UnbindRole { operator, scope } => self.unbind_role(operator, scope),
             Command::CreateToken { id, kind, secret_hash, expires_at, uses } => self.create_token(id, kind, secret_hash, (*expires_at, *uses)),

@@ -188,6 +188,7 @@ pub enum Event {
         role: Role,
         more_roles: ExtraRoles,
         created: Option<Uid>,
+        limit: crate::BindingLimit,
     },
     /// An operator lost a role.
     RoleUnbound { operator: Name, scope: Scope },

@@ -353,8 +353,8 @@ pub fn evolve(state: &mut State, context: &Context, event: &Event) {
         Event::ContentRemoved { tenant, repository, name } => {
             write.state.put_content((tenant.clone(), repository.clone(), name.clone()), None);
         }
-        Event::RoleBound { operator, scope, role, more_roles, created } => {
-            write.role_bound((operator, scope), (*role, more_roles.clone()), None, *created);
+        Event::RoleBound { operator, scope, role, more_roles, created, limit } => {
+            write.role_bound((operator, scope), (*role, more_roles, limit), None, *created);
         }
         Event::RoleUnbound { operator, scope } => {
             write.state.put_binding((operator.clone(), scope.clone()), None);

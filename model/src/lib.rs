@@ -42,8 +42,8 @@ mod task;
 mod volume;
 
 pub use access::{
-    Caller, ControlNode, ExtraRoles, RemovedNode, Role, RoleBinding, Scope, SignIn, Token,
-    TokenKind,
+    BindingLimit, Caller, ControlNode, ExtraRoles, RemovedNode, Role, RoleBinding, RoleLimit,
+    RoleLimits, Scope, SignIn, Token, TokenKind,
 };
 pub use alert::*;
 pub use apply::{ApplyResult, Stamp};

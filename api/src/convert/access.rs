@@ -6,13 +6,13 @@ use super::{
 };
 use crate::{reason::bad_field, resource, v1};
 use model::{
-    ControlNode, ExtraRoles, IdentityProvider, Key, Name, Role, RoleBinding, Scope, SignIn, Token,
-    TokenCreator, TokenKind,
+    ControlNode, ExtraRoles, IdentityProvider, Key, Name, Role, RoleBinding, RoleLimit, Scope,
+    SignIn, Token, TokenCreator, TokenKind,
 };
 
 /// The message of a role binding.
 pub fn binding_to_proto(binding: &RoleBinding) -> v1::RoleBinding {
-    let RoleBinding { meta, scope, role, more_roles, people: _ } = binding;
+    let RoleBinding { meta, scope, role, more_roles, people: _, limit } = binding;
     let selector = binding.selector();
     let key = Key::Binding(meta.name.clone(), scope.clone());
     v1::RoleBinding {
@@ -25,6 +25,19 @@ pub fn binding_to_proto(binding: &RoleBinding) -> v1::RoleBinding {
         more_roles: roles_to_proto(more_roles),
         provider: selector.map(|selector| selector.provider.to_string()),
         claims: selector.map(|selector| selector.claims.clone()).unwrap_or_default(),
+        selector: limit
+            .as_deref()
+            .map(|limit| crate::selector::labels_of(&limit.selector))
+            .unwrap_or_default(),
+        deployments: limit.as_deref().map(limit_to_proto).unwrap_or_default().deployments,
+    }
+}
+
+/// The message of a binding's limit.
+pub fn limit_to_proto(limit: &RoleLimit) -> v1::RoleLimit {
+    v1::RoleLimit {
+        selector: limit.selector.to_string(),
+        deployments: limit.deployments.iter().map(Name::to_string).collect(),
     }
 }
 
@@ -166,6 +179,8 @@ pub fn role_to_proto(role: Role) -> v1::Role {
         Role::Validator => v1::Role::Validator,
         Role::Publisher => v1::Role::Publisher,
         Role::Tunnel => v1::Role::Tunnel,
+        Role::Support => v1::Role::Support,
+        Role::Deployer => v1::Role::Deployer,
     }
 }
 
@@ -180,9 +195,12 @@ pub(crate) fn role_from_proto(field: &str, role: i32) -> FieldResult<Role> {
         Ok(v1::Role::Validator) => Ok(Role::Validator),
         Ok(v1::Role::Publisher) => Ok(Role::Publisher),
         Ok(v1::Role::Tunnel) => Ok(Role::Tunnel),
-        Ok(v1::Role::Unspecified) | Err(_) => {
-            field::unknown_word(field, "viewer, secrets, exec, tunnel, operator, admin")
-        }
+        Ok(v1::Role::Support) => Ok(Role::Support),
+        Ok(v1::Role::Deployer) => Ok(Role::Deployer),
+        Ok(v1::Role::Unspecified) | Err(_) => field::unknown_word(
+            field,
+            "viewer, support, deployer, secrets, exec, tunnel, operator, admin",
+        ),
     }
 }
 
@@ -194,6 +212,25 @@ pub(crate) fn roles_from_proto(field: &str, roles: Vec<i32>) -> FieldResult<Extr
     let roles: FieldResult<Vec<_>> =
         roles.into_iter().map(|role| role_from_proto(field, role)).collect();
     Ok(roles?.into())
+}
+
+/// The first role, the further ones, and their limit. Errors name the fields as a manifest does.
+pub(crate) fn limited_from_proto(
+    limited: v1::LimitedRoles,
+) -> FieldResult<(Role, ExtraRoles, model::BindingLimit)> {
+    let v1::LimitedRoles { roles, selector, deployments } = limited;
+    let role = role_from_proto("role", roles.first().copied().unwrap_or_default())?;
+    let more_roles = roles_from_proto("more_roles", roles.into_iter().skip(1).collect())?;
+    let selector = match selector {
+        Some(text) if text.trim().is_empty() => {
+            let remedy = "write KEY=VALUE, or leave the selector out";
+            return Err(bad_field("selector", "the selector is empty", remedy));
+        }
+        Some(text) => crate::selector::satisfiable(&text)?,
+        None => Default::default(),
+    };
+    let limit = RoleLimit { selector, deployments: field::name_set("deployments", &deployments)? };
+    Ok((role, more_roles, Some(Box::new(limit)).into()))
 }
 
 /// The operator and scope in a binding's resource name, for `Command::BindRole`.

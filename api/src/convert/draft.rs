@@ -1,7 +1,10 @@
 //! Converts drafts (a user's specification of a resource) to commands, and back.
 
 use super::{
-    access::{binding_key, role_from_proto, role_to_proto, roles_from_proto, roles_to_proto},
+    access::{
+        binding_key, limit_to_proto, limited_from_proto, role_from_proto, role_to_proto,
+        roles_from_proto, roles_to_proto,
+    },
     catalog, cluster,
     deployment::{spec_from_proto, spec_to_proto},
     field::{self, FieldContext, FieldResult},
@@ -114,8 +117,8 @@ pub fn document(of: &Command) -> Option<v1::Document> {
                 spec: Some(spec_to_proto(spec)),
             })
         }
-        Command::BindRole { operator, scope, role, more_roles } => {
-            Draft::RoleBinding(binding_draft((operator, scope), *role, more_roles))
+        Command::BindRole { operator, scope, role, more_roles, limit } => {
+            Draft::RoleBinding(binding_draft((operator, scope), *role, more_roles, limit))
         }
         Command::BindPeople(binding) => Draft::RoleBinding(people_draft(binding)),
         Command::ApplyProvider { draft, spec } => {
@@ -134,21 +137,34 @@ fn binding_draft(
     (name, scope): (&Name, &model::Scope),
     role: model::Role,
     more_roles: &[model::Role],
+    limit: &model::BindingLimit,
 ) -> v1::RoleBindingDraft {
-    v1::RoleBindingDraft {
+    let draft = v1::RoleBindingDraft {
         resource: resource::format(&Key::Binding(name.clone(), scope.clone())).unwrap_or_default(),
         role: role_to_proto(role).into(),
         more_roles: roles_to_proto(more_roles),
         provider: None,
         claims: BTreeMap::new(),
-    }
+        limited: None,
+    };
+    let Some(limit) = limit.as_deref() else { return draft };
+    let v1::RoleLimit { selector, deployments } = limit_to_proto(limit);
+    let roles = [draft.role].into_iter().chain(draft.more_roles).collect();
+    let limited =
+        v1::LimitedRoles { roles, selector: limit.has_selector().then_some(selector), deployments };
+    v1::RoleBindingDraft { resource: draft.resource, limited: Some(limited), ..Default::default() }
 }
 
 fn people_draft(binding: &PeopleBinding) -> v1::RoleBindingDraft {
     v1::RoleBindingDraft {
         provider: Some(binding.people.provider.to_string()),
         claims: binding.people.claims.clone(),
-        ..binding_draft((&binding.name, &binding.scope), binding.role, &binding.more_roles)
+        ..binding_draft(
+            (&binding.name, &binding.scope),
+            binding.role,
+            &binding.more_roles,
+            &binding.limit,
+        )
     }
 }
 
@@ -243,14 +259,24 @@ fn deployment(draft: v1::DeploymentDraft) -> FieldResult<Command> {
 
 fn role_binding(draft: v1::RoleBindingDraft) -> FieldResult<Command> {
     let (operator, scope) = binding_key("resource", &draft.resource)?;
-    let role = role_from_proto("role", draft.role)?;
-    let more_roles = roles_from_proto("more_roles", draft.more_roles)?;
+    let (role, more_roles, limit) = match draft.limited {
+        Some(_) if draft.role != 0 || !draft.more_roles.is_empty() => {
+            let message = "the draft has roles with a limit and roles without one";
+            return Err(bad_field("role", message, "name all roles in limited.roles"));
+        }
+        Some(limited) => limited_from_proto(limited)?,
+        None => (
+            role_from_proto("role", draft.role)?,
+            roles_from_proto("more_roles", draft.more_roles)?,
+            Default::default(),
+        ),
+    };
     Ok(match people::selector_from_proto(draft.provider.as_deref(), draft.claims)? {
         Some(people) => {
-            let binding = PeopleBinding { name: operator, scope, role, more_roles, people };
+            let binding = PeopleBinding { name: operator, scope, role, more_roles, people, limit };
             Command::BindPeople(Box::new(binding))
         }
-        None => Command::BindRole { operator, scope, role, more_roles },
+        None => Command::BindRole { operator, scope, role, more_roles, limit },
     })
 }
 

@@ -666,7 +666,13 @@ pub(super) fn apply() -> impl Strategy<Value = Command> {
             Command::ApplyDeployment { tenant, draft, spec: Box::new(spec) }
         }),
         (name(), scope(), role(), vec(role(), 0..3)).prop_map(|(operator, scope, role, more)| {
-            Command::BindRole { operator, scope, role, more_roles: more.into() }
+            Command::BindRole {
+                operator,
+                scope,
+                role,
+                more_roles: more.into(),
+                limit: Default::default(),
+            }
         }),
     ]
 }

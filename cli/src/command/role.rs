@@ -84,6 +84,7 @@ async fn give(
     let invalid = |remedy: String| Failure::usage("role is not valid".into(), &remedy).at("role");
     let mut more = roles.iter().map(|role| manifest::role(role).map(Into::into).map_err(invalid));
     let role_binding = Some(v1::RoleBindingDraft {
+        limited: None,
         resource: resource.clone(),
         role: more.next().transpose()?.unwrap_or_default(),
         more_roles: more.collect::<Result<_, _>>()?,

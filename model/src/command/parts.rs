@@ -119,6 +119,18 @@ pub struct HostProfile {
 impl Command {
     /// Gives an operator one role.
     pub fn bind_role(operator: Name, scope: Scope, role: Role) -> Self {
-        Self::BindRole { operator, scope, role, more_roles: ExtraRoles::default() }
+        Self::BindRole {
+            operator,
+            scope,
+            role,
+            more_roles: ExtraRoles::default(),
+            limit: None.into(),
+        }
+    }
+
+    /// Gives an operator one role in a part of a tenant.
+    pub fn bind_limited(operator: Name, tenant: Name, role: Role, limit: crate::RoleLimit) -> Self {
+        let (scope, limit) = (Scope::Tenant(tenant), Some(Box::new(limit)).into());
+        Self::BindRole { operator, scope, role, more_roles: ExtraRoles::default(), limit }
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt};
 
 /// Terms that must all hold.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LabelExpression(pub BTreeSet<LabelTerm>);
 
 /// A condition on one label.
@@ -33,6 +33,17 @@ impl LabelTerm {
     fn accepts(&self, value: Option<&str>) -> bool {
         let is_listed = |own: &str| self.values.as_ref().is_none_or(|values| values.contains(own));
         value.is_some_and(is_listed) != self.is_negated
+    }
+}
+
+impl From<Labels> for LabelExpression {
+    fn from(pairs: Labels) -> Self {
+        let term = |(key, value): (String, String)| LabelTerm {
+            key,
+            values: Some([value].into()),
+            is_negated: false,
+        };
+        Self(pairs.into_iter().map(term).collect())
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::{Decided, Decision, check, done};
 use crate::{
-    Caller, Digest, Event, Name, Rejection, Role, RoleBinding, Scope, Timestamp, TokenKind,
+    BindingLimit, Caller, Digest, Event, Name, Rejection, Role, RoleBinding, Scope, Timestamp,
+    TokenKind,
     event::WrittenMeta,
     limits::{IMAGE_TOKEN_LIFE_MS, SIGN_INS_MAX, TOKEN_LIFE_MAX_MS, TOKEN_USES_MAX, TOKENS_MAX},
     rejection::Code,
@@ -14,6 +15,7 @@ impl Decision<'_> {
         operator: &Name,
         scope: &Scope,
         (role, more): (Role, &[Role]),
+        limit: &BindingLimit,
     ) -> Decided {
         if let Scope::Tenant(tenant) = scope {
             self.need_live_tenant(tenant)?;
@@ -24,7 +26,7 @@ impl Decision<'_> {
         if let Some(row) = before.filter(|row| row.selector().is_some()) {
             return Err(other_kind_of_binding(row));
         }
-        if before.is_some_and(|row| row.roles().eq(roles.iter().copied())) {
+        if before.is_some_and(|row| row.roles().eq(roles.iter().copied()) && row.limit == *limit) {
             return done(binding_resource(operator, scope), false);
         }
         if !roles.contains(&Role::Admin) {
@@ -34,7 +36,14 @@ impl Decision<'_> {
         let more_roles = roles.split_off(1).into();
         let (operator, scope) = at;
         let resource = binding_resource(&operator, &scope);
-        self.emit(Event::RoleBound { operator, scope, role, more_roles, created });
+        self.emit(Event::RoleBound {
+            operator,
+            scope,
+            role,
+            more_roles,
+            created,
+            limit: limit.clone(),
+        });
         done(resource, true)
     }
 

@@ -152,7 +152,10 @@ impl Decision<'_> {
         let before = self.state.bindings.get(&(name.clone(), scope.clone()));
         if let Some(row) = before {
             let Some(present) = row.selector() else { return Err(other_kind_of_binding(row)) };
-            if present == people && row.roles().eq(roles.iter().copied()) {
+            if present == people
+                && row.limit == asked.limit
+                && row.roles().eq(roles.iter().copied())
+            {
                 return done(binding_resource(name, scope), false);
             }
         }

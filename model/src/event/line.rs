@@ -282,10 +282,11 @@ impl fmt::Display for Event {
             Self::BackupStored { key, record: None } => write!(f, "backups of {key} forgotten"),
             Self::ClusterIsSlow { tenant, deployment, cluster } => write!(f, "deployment {tenant}/{deployment} still downloads on {cluster}"),
             Self::JobStalled { key } => write!(f, "job {key} missed its progress deadline"),
-            Self::RoleBound { operator, scope, role, more_roles, .. } => {
+            Self::RoleBound { operator, scope, role, more_roles, limit, .. } => {
                 write!(f, "{operator} is {role:?}")?;
                 more_roles.iter().try_for_each(|role| write!(f, " and {role:?}"))?;
-                write!(f, " {scope}")
+                write!(f, " {scope}")?;
+                limit.iter().try_for_each(|limit| write!(f, " for {limit}"))
             }
             Self::RoleUnbound { operator, scope } => write!(f, "{operator} has no role {scope} any more"),
             Self::TokenCreated { id, uses, .. } => write!(f, "token {id} created for {uses} uses"),

@@ -2,8 +2,8 @@
 
 use super::StateWriter;
 use crate::{
-    Caller, ControlNode, ExtraRoles, Meta, Name, NodeId, PeopleSelector, Person, PersonUse, Role,
-    RoleBinding, Scope, Timestamp, Token, TokenCreator, TokenKind, Uid,
+    BindingLimit, Caller, ControlNode, ExtraRoles, Meta, Name, NodeId, PeopleSelector, Person,
+    PersonUse, Role, RoleBinding, Scope, Timestamp, Token, TokenCreator, TokenKind, Uid,
 };
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ impl StateWriter<'_> {
     pub(super) fn role_bound(
         &mut self,
         (operator, scope): (&Name, &Scope),
-        (role, more_roles): (Role, ExtraRoles),
+        (role, more_roles, limit): (Role, &ExtraRoles, &BindingLimit),
         people: Option<PeopleSelector>,
         created: Option<Uid>,
     ) {
@@ -34,7 +34,8 @@ impl StateWriter<'_> {
             meta.touch(self.context);
         }
         let people = people.map(Box::new).into();
-        let row = RoleBinding { meta, scope: scope.clone(), role, more_roles, people };
+        let (more_roles, limit) = (more_roles.clone(), limit.clone());
+        let row = RoleBinding { meta, scope: scope.clone(), role, more_roles, people, limit };
         self.state.put_binding(at, Some(Arc::new(row)));
     }
 

@@ -25,8 +25,13 @@ impl StateWriter<'_> {
                 self.state.providers.remove(name);
             }
             PeopleEvent::Bound { binding, created } => {
-                let PeopleBinding { name, scope, role, more_roles, people } = binding.clone();
-                self.role_bound((&name, &scope), (role, more_roles), Some(people), *created);
+                let PeopleBinding { name, scope, role, more_roles, people, limit } = binding;
+                self.role_bound(
+                    (name, scope),
+                    (*role, more_roles, limit),
+                    Some(people.clone()),
+                    *created,
+                );
             }
         }
     }

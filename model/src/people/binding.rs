@@ -2,7 +2,7 @@
 
 use super::Person;
 use crate::{
-    ExtraRoles, Name, Rejection, Role, RoleBinding, Scope, State,
+    BindingLimit, ExtraRoles, Name, Rejection, Role, RoleBinding, Scope, State,
     decide::check::{shown, too_many},
     limits::{BINDING_CLAIMS_MAX, PROVIDER_TEXT_MAX_BYTES},
     rejection::Code,
@@ -55,6 +55,8 @@ pub struct PeopleBinding {
     pub more_roles: ExtraRoles,
     /// The people.
     pub people: PeopleSelector,
+    /// The part of the tenant to which the roles are limited.
+    pub limit: BindingLimit,
 }
 
 impl PeopleSelector {

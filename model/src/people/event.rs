@@ -52,10 +52,11 @@ impl fmt::Display for PeopleEvent {
             }
             Self::ProviderRemoved { name } => write!(f, "identity provider {name} removed"),
             Self::Bound { binding, .. } => {
-                let PeopleBinding { name, scope, role, more_roles, people } = binding;
+                let PeopleBinding { name, scope, role, more_roles, people, limit } = binding;
                 write!(f, "people {name} of {} are {role:?}", people.provider)?;
                 more_roles.iter().try_for_each(|role| write!(f, " and {role:?}"))?;
-                write!(f, " {scope}")
+                write!(f, " {scope}")?;
+                limit.iter().try_for_each(|limit| write!(f, " for {limit}"))
             }
         }
     }

@@ -41,6 +41,7 @@ fn state() -> State {
             scope: Scope::Cluster,
             role: Role::Admin,
             more_roles: Default::default(),
+            limit: Default::default(),
             people: PeopleSelector { provider: own, claims },
         };
         must(&mut state, &Command::BindPeople(Box::new(binding)));
@@ -124,6 +125,7 @@ fn a_token_ends_with_the_binding_or_the_claims_of_its_creator() {
             scope: Scope::Cluster,
             role,
             more_roles: Default::default(),
+            limit: Default::default(),
             people: PeopleSelector { provider: name("company"), claims },
         }))
     };

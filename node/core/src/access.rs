@@ -9,9 +9,10 @@
 //! documents with [`AuthorizedCall::require`]. If a service called none of them, the layer withholds its
 //! response.
 //!
-//! `rules` has the rules. Long streams are authorized repeatedly: [`NodeContext::while_granted`].
+//! `rules` has the rules, and `limited` admits limited roles. Long streams are authorized repeatedly: [`NodeContext::while_granted`].
 
 mod layer;
+mod limited;
 mod rules;
 pub mod span;
 mod stream_auth;
@@ -23,7 +24,7 @@ use crate::{
     limits::{QuotaOwner, quota::CallQuota},
 };
 pub use layer::AccessLayer;
-use rules::authorized;
+use rules::{Check, authorized, authorized_within_limits};
 pub use rules::{Visibility, authorized_somewhere};
 use stream_auth::CallAuth;
 
@@ -111,6 +112,14 @@ impl NodeContext {
         &self,
         request: Request<T>,
     ) -> Result<AuthorizedCall<T>, Status> {
+        self.granted_by(authorized, request).await
+    }
+
+    async fn granted_by<T: TenantRequest + 'static>(
+        &self,
+        check: Check,
+        request: Request<T>,
+    ) -> Result<AuthorizedCall<T>, Status> {
         let authenticated = Authenticated::of(&request)?;
         let named = request.get_ref().tenant_named();
         let tenant = named.map_err(rejected)?;
@@ -118,7 +127,8 @@ impl NodeContext {
         let need = (authenticated.requirement, Some(&tenant));
         let principal = authenticated.principal.as_ref();
         let target = crate::audit::target_of(request.get_ref()).unwrap_or_default();
-        self.authorize_call((principal, &authenticated.method, &target), need, deadline).await?;
+        self.authorize_call(check, (principal, &authenticated.method, &target), need, deadline)
+            .await?;
         // Charged after the check, so that a caller without a role cannot use up the tenant's
         // quota.
         if !authenticated.quota.charge_tenant(&tenant) {
@@ -137,15 +147,23 @@ impl NodeContext {
         &self,
         request: Request<Streaming<T>>,
     ) -> Result<(AuthorizedCall<T>, Further<T>), Status> {
+        let (request, messages) = self.first_of(request).await?;
+        let call = self.granted_in_tenant(request).await?;
+        let further = self.while_granted::<T, T>(&call, Box::pin(messages));
+        Ok((call, further))
+    }
+
+    /// The first message of a stream as a request, and the other messages.
+    async fn first_of<T: Default + Send + 'static>(
+        &self,
+        request: Request<Streaming<T>>,
+    ) -> Result<(Request<T>, Streaming<T>), Status> {
         let deadline = self.deadline(request.metadata().as_ref());
         let (metadata, extensions, mut messages) = request.into_parts();
         let first = timeout_at(deadline, messages.message()).await;
         let first =
             first.map_err(|_| Status::deadline_exceeded("the request has no message"))??;
-        let request = Request::from_parts(metadata, extensions, first.unwrap_or_default());
-        let call = self.granted_in_tenant(request).await?;
-        let further = self.while_granted::<T, T>(&call, Box::pin(messages));
-        Ok((call, further))
+        Ok((Request::from_parts(metadata, extensions, first.unwrap_or_default()), messages))
     }
 
     fn grant<T>(
@@ -158,7 +176,7 @@ impl NodeContext {
         let deadline = self.deadline(request.metadata().as_ref());
         let Authenticated { principal, key, caller, requirement, method, not_after_ms, .. } =
             authenticated;
-        let auth = CallAuth { principal, requirement, tenant, not_after_ms };
+        let auth = CallAuth { principal, requirement, tenant, not_after_ms, is_limited: false };
         AuthorizedCall { caller, request: request.into_inner(), deadline, key, method, auth }
     }
 
@@ -176,13 +194,14 @@ impl NodeContext {
         let requirement = api::access::requirement(path);
         let requirement =
             requirement.ok_or_else(|| Status::internal("no access rule for this request"))?;
-        self.authorize(Some(caller), (requirement, tenant), deadline).await
+        self.authorize(authorized, Some(caller), (requirement, tenant), deadline).await
     }
 
     /// Checks the local state. Before a rejection it checks again after a linearizable read,
     /// because another node may just have granted the role.
     async fn authorize(
         &self,
+        check: Check,
         principal: Option<&Principal>,
         need: (&AccessRule, Option<&Name>),
         deadline: Instant,
@@ -190,9 +209,11 @@ impl NodeContext {
         if let Some(tenant) = need.1 {
             span::note_tenant(tenant);
         }
-        let checked = || self.ledger.read(|state| authorized(state, principal, need));
+        let checked = || self.ledger.read(|state| check(state, principal, need));
         match checked() {
-            Err(AccessError::NotVisible | AccessError::Role { .. }) => {
+            Err(
+                AccessError::NotVisible | AccessError::Role { .. } | AccessError::Limited { .. },
+            ) => {
                 self.linearize(deadline).await?;
                 let is_person = matches!(principal, Some(Principal::Person { .. }));
                 checked().map_err(|denied| grpc_status::of_denied_in(denied, need.1, is_person))
@@ -216,7 +237,13 @@ impl<T> AuthorizedCall<T> {
     pub fn for_test(caller: Caller, request: T) -> Self {
         let deadline = Instant::now() + std::time::Duration::from_secs(10);
         let requirement = &api::access::TABLE[0].1;
-        let auth = CallAuth { principal: None, requirement, tenant: None, not_after_ms: None };
+        let auth = CallAuth {
+            principal: None,
+            requirement,
+            tenant: None,
+            not_after_ms: None,
+            is_limited: false,
+        };
         Self { caller, request, deadline, key: None, method: String::new(), auth }
     }
 
@@ -233,11 +260,18 @@ impl<T> AuthorizedCall<T> {
             scope: RequiredScope::Tenant,
             callers: &[api::access::CallerKind::Operator],
             streams: false,
+            limited: false,
         };
         let (source, commit) = (source.clone(), commit.to_owned());
         let caller = Caller::Source { tenant: tenant.clone(), source, commit };
         let tenant = Some(tenant.clone());
-        let auth = CallAuth { principal: None, requirement: &READING, tenant, not_after_ms: None };
+        let auth = CallAuth {
+            principal: None,
+            requirement: &READING,
+            tenant,
+            not_after_ms: None,
+            is_limited: false,
+        };
         Self { caller, request, deadline, key: None, method: String::new(), auth }
     }
 

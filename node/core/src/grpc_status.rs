@@ -109,6 +109,9 @@ pub fn of_denied(denied: AccessError) -> Status {
         }
         AccessError::NotVisible => return of_rejection(&not_visible()),
         AccessError::Removed { node } => return of_rejection(&removed(NodeId(node))),
+        AccessError::Limited { .. } => {
+            (Class::PermissionDenied, ROLE, "`muster role can` shows what you may do, and where")
+        }
         AccessError::Role { .. } => {
             (Class::PermissionDenied, ROLE, "ask an admin of the control plane to grant you a role")
         }
@@ -224,6 +227,14 @@ pub enum AccessError {
     /// PERMISSION_DENIED: the operator has roles in the scope, but none with the right.
     #[error("caller needs role {needed}")]
     Role {
+        /// The least role that suffices.
+        needed: Role,
+    },
+    /// PERMISSION_DENIED: the operator's role in the tenant is limited, and the method needs one that is not.
+    #[error(
+        "caller's role is limited to some clusters or deployments, and this needs role {needed} in the whole tenant"
+    )]
+    Limited {
         /// The least role that suffices.
         needed: Role,
     },

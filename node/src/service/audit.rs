@@ -23,6 +23,7 @@ const IN_TENANT: AccessRule = AccessRule {
     scope: RequiredScope::Tenant,
     callers: &[CallerKind::Operator],
     streams: false,
+    limited: false,
 };
 const EVERYWHERE: AccessRule = AccessRule { scope: RequiredScope::Cluster, ..IN_TENANT };
 /// Longest wait for the leader. The log is also read without one, when it is needed most.

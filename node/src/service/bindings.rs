@@ -126,7 +126,7 @@ impl Service for RoleBindings {
 /// The present binding that a command would replace, and the roles that the command names.
 fn replaced<'a>(state: &'a State, command: &Command) -> Option<(&'a RoleBinding, Vec<Role>)> {
     let (name, scope, role, more_roles) = match command {
-        Command::BindRole { operator, scope, role, more_roles } => {
+        Command::BindRole { operator, scope, role, more_roles, .. } => {
             (operator, scope, role, more_roles)
         }
         Command::BindPeople(asked) => (&asked.name, &asked.scope, &asked.role, &asked.more_roles),

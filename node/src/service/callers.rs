@@ -65,6 +65,8 @@ impl Service for Callers {
         Ok(Response::new(v1::CallerInfo {
             name,
             provider,
+            limits: Vec::new(),
+            limited_methods: Vec::new(),
             subject: own.map(|own| own.person.subject.clone()).unwrap_or_default(),
             roles: Role::ALL
                 .into_iter()

@@ -60,7 +60,13 @@ const ONE_TENANT: AccessRule = needs(Role::Viewer, RequiredScope::Tenant);
 const GRANTS: AccessRule = needs(Role::Admin, RequiredScope::Cluster);
 
 const fn needs(role: Role, scope: RequiredScope) -> AccessRule {
-    AccessRule { role: Some(role), scope, callers: &[CallerKind::Operator], streams: false }
+    AccessRule {
+        role: Some(role),
+        scope,
+        callers: &[CallerKind::Operator],
+        streams: false,
+        limited: false,
+    }
 }
 
 /// The service.

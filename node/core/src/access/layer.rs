@@ -3,7 +3,7 @@
 //! Every call passes this layer before it reaches a service. The layer puts its result into the
 //! request's extensions. It withholds the response of a service that did not ask for authorization.
 
-use super::{Authenticated, ConnectionInfo, authorized, expired, span};
+use super::{Authenticated, Check, ConnectionInfo, authorized, expired, span};
 use crate::{
     NodeContext, audit,
     context::caller_of,
@@ -260,7 +260,7 @@ impl AccessLayer {
         }
         let need = (requirement, None);
         if requirement.scope == RequiredScope::Cluster && requirement.role.is_some() {
-            self.context.authorize(principal.as_ref(), need, info.deadline).await?;
+            self.context.authorize(authorized, principal.as_ref(), need, info.deadline).await?;
         } else {
             // The role in a tenant is checked when the request names the tenant.
             let checked =
@@ -323,11 +323,12 @@ impl NodeContext {
     /// Authorizes a call of the method at a path, and records a denial.
     pub(super) async fn authorize_call(
         &self,
+        check: Check,
         (principal, method, target): (Option<&Principal>, &str, &str),
         need: (&AccessRule, Option<&Name>),
         deadline: Instant,
     ) -> Result<(), Status> {
-        self.authorize(principal, need, deadline).await.inspect_err(|denied| {
+        self.authorize(check, principal, need, deadline).await.inspect_err(|denied| {
             audit::denied_on(
                 self,
                 principal,
@@ -351,7 +352,9 @@ impl<T> super::AuthorizedCall<T> {
             return checked.map_err(grpc_status::of_denied);
         }
         let principal = self.auth.principal.as_ref();
-        context.authorize_call((principal, &self.method, target), need, self.deadline).await
+        context
+            .authorize_call(authorized, (principal, &self.method, target), need, self.deadline)
+            .await
     }
 
     /// Records the error of an access check that the service has made itself, and returns it.

@@ -49,16 +49,55 @@ pub(super) fn authorized(
         Some(principal @ (Principal::Operator { .. } | Principal::Person { .. })) => {
             let tenant = tenant.filter(|_| requirement.scope == RequiredScope::Tenant);
             let needed = requirement.role.unwrap_or(Role::Viewer);
-            let mut bindings = bindings_of(state, principal);
-            bindings.retain(|binding| binding.holds_in(tenant));
-            if bindings.iter().any(|binding| binding.includes(needed)) {
-                Ok(())
-            } else if bindings.is_empty() && tenant.is_some() {
-                Err(AccessError::NotVisible)
-            } else {
-                Err(AccessError::Role { needed })
-            }
+            has_role(&bindings_of(state, principal), needed, tenant)
         }
+    }
+}
+
+/// Checks for a role in all of `tenant`, or in the whole cluster.
+fn has_role(
+    bindings: &[&RoleBinding],
+    needed: Role,
+    tenant: Option<&Name>,
+) -> Result<(), AccessError> {
+    let whole = || bindings.iter().filter(|binding| binding.holds_in(tenant));
+    if whole().any(|binding| binding.includes(needed)) {
+        return Ok(());
+    }
+    let Some(tenant) = tenant else { return Err(AccessError::Role { needed }) };
+    let has_whole = whole().next().is_some();
+    let is_limited = |binding: &&RoleBinding| {
+        binding.limit_for(tenant, needed).is_some()
+            || !has_whole && binding.limit_in(tenant).is_some()
+    };
+    Err(if bindings.iter().any(is_limited) {
+        AccessError::Limited { needed }
+    } else if has_whole {
+        AccessError::Role { needed }
+    } else {
+        AccessError::NotVisible
+    })
+}
+
+/// [`authorized`] or [`authorized_within_limits`].
+pub(super) type Check =
+    fn(&State, Option<&Principal>, (&AccessRule, Option<&Name>)) -> Result<(), AccessError>;
+
+/// [`authorized`], but a limited role is enough if `requirement` says so.
+pub(super) fn authorized_within_limits(
+    state: &State,
+    principal: Option<&Principal>,
+    (requirement, tenant): (&AccessRule, Option<&Name>),
+) -> Result<(), AccessError> {
+    match (authorized(state, principal, (requirement, tenant)), principal, tenant) {
+        (Err(AccessError::Limited { needed }), Some(principal), Some(tenant))
+            if requirement.limited =>
+        {
+            let bindings = bindings_of(state, principal);
+            let has_it = bindings.iter().any(|binding| binding.limit_for(tenant, needed).is_some());
+            if has_it { Ok(()) } else { Err(AccessError::Role { needed }) }
+        }
+        (checked, ..) => checked,
     }
 }
 
@@ -75,8 +114,8 @@ pub(super) fn authorized_source(
     let roles = tenant.map(|tenant| state.roles_of_caller(source, Some(tenant)));
     let roles = roles.filter(|roles| !roles.is_empty()).ok_or(AccessError::NotVisible)?;
     let needed = requirement.role.unwrap_or(Role::Viewer);
-    let has_role = roles.iter().any(|role| role.includes(needed));
-    if has_role { Ok(()) } else { Err(AccessError::Role { needed }) }
+    let has_it = roles.iter().any(|role| role.includes(needed));
+    if has_it { Ok(()) } else { Err(AccessError::Role { needed }) }
 }
 
 /// The role bindings of an operator or a person.
@@ -91,8 +130,13 @@ fn bindings_of<'a>(state: &'a State, principal: &'a Principal) -> Vec<&'a RoleBi
 /// Checks whether an operator or a person may make the call at `path` in any tenant, before a large request is parsed to learn which.
 pub fn authorized_somewhere(state: &State, caller: &Caller, path: &str) -> Result<(), AccessError> {
     let bindings = state.bindings_of_caller(caller);
-    let has = |role: Role| bindings.iter().any(|binding| binding.includes(role));
-    let needed = match api::access::requirement(path).and_then(|requirement| requirement.role) {
+    let requirement = api::access::requirement(path);
+    let serves_limited = requirement.is_some_and(|requirement| requirement.limited);
+    let has = |role: Role| {
+        let counted = bindings.iter().filter(|binding| serves_limited || binding.limit.is_none());
+        counted.flat_map(|binding| binding.roles()).any(|own| own.includes(role))
+    };
+    let needed = match requirement.and_then(|requirement| requirement.role) {
         Some(role) => role,
         // The roles that may apply only some kinds.
         None if path.starts_with("/muster.v1.Apply/")

@@ -4,7 +4,7 @@
 //! `server.judge_ms` while it is idle. So a removed role, a distrusted host, a revoked sign-in or an expired
 //! certificate ends running streams too.
 
-use super::{AuthorizedCall, authorized, expired};
+use super::{AuthorizedCall, authorized, authorized_within_limits, expired};
 use crate::{NodeContext, grpc_status, grpc_status::AccessError};
 use api::{BoxStream, access::AccessRule};
 use consensus::Ledger;
@@ -22,6 +22,8 @@ pub(crate) struct CallAuth {
     pub(super) tenant: Option<Name>,
     /// Expiry of the caller's certificate or sign-in, in Unix ms.
     pub(super) not_after_ms: Option<u64>,
+    /// Whether a limited role admitted the caller. A stream that began without a limit ends when its caller gets one.
+    pub(super) is_limited: bool,
 }
 
 impl CallAuth {
@@ -36,7 +38,9 @@ impl CallAuth {
     fn authorize(&self, state: &State, now: Timestamp) -> Result<(), AccessError> {
         self.check_not_expired(now)?;
         let need = (self.requirement, self.tenant.as_ref());
-        authorized(state, self.principal.as_ref(), need)
+        let check: super::Check =
+            if self.is_limited { authorized_within_limits } else { authorized };
+        check(state, self.principal.as_ref(), need)
     }
 }
 

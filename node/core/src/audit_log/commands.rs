@@ -43,7 +43,7 @@ pub(crate) fn describe(command: &Command) -> Option<Entry> {
         Command::DeleteObject { tenant, kind, name } => of(&format!("{}.delete", kind.word()), (tenant, kind.plural()), name),
         Command::PutContent { tenant, repository, .. } => content("repository.push", tenant, repository),
         Command::RemoveContent { tenant, repository, names, .. } => content("repository.delete", tenant, repository).with_all("names", names),
-        Command::BindRole { operator, scope, role, more_roles } => granted(operator, scope, *role, more_roles),
+        Command::BindRole { operator, scope, role, more_roles, limit } => granted(operator, scope, (*role, more_roles), limit),
         Command::BindPeople(binding) => people(binding),
         Command::UnbindRole { operator, scope } => Entry::new("role.revoke", binding(operator, scope)),
         Command::CreateToken { id, .. } => Entry::new("token.create", format!("tokens/{id}")),
@@ -146,13 +146,23 @@ fn binding(name: &Name, scope: &Scope) -> String {
     }
 }
 
-fn granted(name: &Name, scope: &Scope, role: Role, more: &[Role]) -> Entry {
-    Entry::new("role.grant", binding(name, scope)).with_all("roles", once(&role).chain(more))
+fn granted(
+    name: &Name,
+    scope: &Scope,
+    (role, more): (Role, &[Role]),
+    limit: &model::BindingLimit,
+) -> Entry {
+    let entry =
+        Entry::new("role.grant", binding(name, scope)).with_all("roles", once(&role).chain(more));
+    match limit.as_deref() {
+        Some(limit) => entry.with("limit", limit),
+        None => entry,
+    }
 }
 
 fn people(binding: &PeopleBinding) -> Entry {
-    let PeopleBinding { name, scope, role, more_roles, people } = binding;
-    granted(name, scope, *role, more_roles)
+    let PeopleBinding { name, scope, role, more_roles, people, limit } = binding;
+    granted(name, scope, (*role, more_roles), limit)
         .with("provider", &people.provider)
         .with_all("claims", people.claims.iter().map(|(claim, value)| format!("{claim}={value}")))
 }

@@ -26,6 +26,7 @@ impl Fleet {
             scope: Scope::Tenant(name("acme")),
             role: Role::Operator,
             more_roles: Default::default(),
+            limit: Default::default(),
         });
         fleet.user(Command::CreateToken {
             id: name("image"),

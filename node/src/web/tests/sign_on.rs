@@ -97,6 +97,7 @@ impl Company {
             scope: Scope::Tenant(name("acme")),
             role: Role::Operator,
             more_roles: Default::default(),
+            limit: Default::default(),
             people: PeopleSelector { provider: name(provider), claims },
         };
         self.node.decide(Command::BindPeople(Box::new(binding))).await;

@@ -57,7 +57,13 @@ impl HeldConfigs {
 fn found() -> Vec<Command> {
     let Caller::Operator(operator) = operator() else { return Vec::new() };
     let (scope, more_roles) = (Scope::Tenant(name(TENANT)), Default::default());
-    vec![Command::BindRole { operator, scope, role: Role::Admin, more_roles }]
+    vec![Command::BindRole {
+        operator,
+        scope,
+        role: Role::Admin,
+        more_roles,
+        limit: Default::default(),
+    }]
 }
 
 fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {

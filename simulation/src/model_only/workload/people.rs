@@ -36,6 +36,7 @@ fn binding(own: &str, group: u64) -> Command {
         scope: Scope::Tenant(name(TENANT)),
         role: Role::Operator,
         more_roles: Default::default(),
+        limit: Default::default(),
         people: PeopleSelector { provider: name(PROVIDER), claims },
     }))
 }

@@ -32,6 +32,7 @@ fn state() -> State {
         scope: red(),
         role: Role::Viewer,
         more_roles: vec![Role::Operator].into(),
+        limit: None.into(),
     });
     state
 }
@@ -42,7 +43,8 @@ fn decide(
     role: Role,
     (scope, tenant): (RequiredScope, Option<&str>),
 ) -> Result<(), AccessError> {
-    let requirement = AccessRule { callers, role: Some(role), scope, streams: false };
+    let requirement =
+        AccessRule { callers, role: Some(role), scope, streams: false, limited: false };
     authorized(&state(), principal, (&requirement, tenant.map(name).as_ref()))
 }
 
@@ -55,20 +57,21 @@ fn word(answer: Result<(), AccessError>) -> &'static str {
         Err(AccessError::Caller { .. }) => "kind",
         Err(AccessError::NotVisible) => "none",
         Err(AccessError::Role { .. }) => "role",
+        Err(AccessError::Limited { .. }) => "limited",
         Err(AccessError::Removed { .. }) => "removed",
     }
 }
 
 // One cell of the table: the answers to requests that need each role: viewer, secrets, exec,
-// release-manager, validator, operator, admin, publisher and tunnel.
-const YES: &str = "yes yes yes yes yes yes yes yes yes";
-const WHO: &str = "who who who who who who who who who";
-const KIND: &str = "kind kind kind kind kind kind kind kind kind";
-const NONE: &str = "none none none none none none none none none";
-const ROLE: &str = "role role role role role role role role role";
-const VIEWER: &str = "yes role role role role role role role role";
-const SECRETS: &str = "yes yes role role role role role role role";
-const OPERATOR: &str = "yes yes yes role role yes role yes role";
+// release-manager, validator, operator, admin, publisher, tunnel, support and deployer.
+const YES: &str = "yes yes yes yes yes yes yes yes yes yes yes";
+const WHO: &str = "who who who who who who who who who who who";
+const KIND: &str = "kind kind kind kind kind kind kind kind kind kind kind";
+const NONE: &str = "none none none none none none none none none none none";
+const ROLE: &str = "role role role role role role role role role role role";
+const VIEWER: &str = "yes role role role role role role role role role role";
+const SECRETS: &str = "yes yes role role role role role role role role role";
+const OPERATOR: &str = "yes yes yes role role yes role yes role yes yes";
 
 const SCOPES: [(RequiredScope, Option<&str>); 5] = [
     (RequiredScope::Any, None),
