@@ -158,7 +158,12 @@ impl Decision<'_> {
                 .reject(format!("operator {name} has other roles"))
                 .at("resource"));
         }
-        self.bind_role(&name, &Scope::Tenant(tenant.clone()), (Role::Validator, &[]))?;
+        self.bind_role(
+            &name,
+            &Scope::Tenant(tenant.clone()),
+            (Role::Validator, &[]),
+            &Default::default(),
+        )?;
         self.create_token(id, &TokenKind::Api { name }, secret_hash, (expires_at, 1))
     }
 
