@@ -3,6 +3,7 @@
 //! The rules for retries are in `retry`. Each try sends the node its deadline, so that the node
 //! reports what is missing before the CLI gives up.
 
+mod credential;
 mod tenant;
 
 mod request_id;
@@ -18,6 +19,7 @@ use crate::{
     profile::ClientProfile,
     renewal::OperatorIdentity,
     retry::{CallKind, TryResult, next_pause},
+    token_login::TokenLogin,
 };
 use api::{
     json::{Schema, SchemaError},
@@ -60,8 +62,9 @@ const READ_RATE_MIN: u64 = 1 << 20;
 /// confirmed it, the call fails with `UNKNOWN_OUTCOME`. Retries carry the same request id, so the
 /// cluster carries out the change once.
 pub struct Client {
-    /// The operator's certificate; `None` in tests.
+    /// The operator's certificate; `None` with an API token, and in tests.
     pub(crate) operator: Option<OperatorIdentity>,
+    token: Option<Arc<TokenLogin>>,
     network: ControlNetwork,
     servers: Vec<(String, Mutex<Channel>)>,
     current: AtomicUsize,
@@ -74,35 +77,36 @@ pub struct Client {
 }
 
 impl Client {
-    /// Loads the identity that the flags name. Does not dial yet.
+    /// Takes the API token, or else loads the identity that the flags name. Does not dial yet.
     ///
     /// # Errors
-    /// If there is no usable certificate or no server address.
+    /// If there is no usable token or certificate, or no server address.
     pub fn open(global: &GlobalFlags) -> Result<Self, Failure> {
-        let ClientProfile { bundle, folder, servers, tenant } = ClientProfile::load(global)?;
-        let operator = OperatorIdentity::new(bundle, folder)?;
-        let trust = operator.certificate().current().trust().clone();
-        let config =
-            identity::client_config(&trust, Some(operator.certificate()), Arc::new(now_ms));
-        let config = config.map_err(|error| {
-            Failure::usage(format!("the certificate cannot be used: {error}"), "log in again")
-        })?;
-        let network = ControlNetwork::for_command();
-        let servers: Result<Vec<_>, _> = servers
-            .into_iter()
-            .map(|addr| dial(&network, addr, config.clone(), GrpcConfig::default()))
-            .map(|dialled| dialled.map(|(addr, channel)| (addr, Mutex::new(channel))))
-            .collect();
-        Ok(Self {
-            operator: Some(operator),
-            network,
-            servers: servers?,
+        let token = TokenLogin::of(global)?.map(Arc::new);
+        let (operator, servers, tenant) = if token.is_some() {
+            (None, global.server.clone(), global.tenant.clone())
+        } else {
+            let ClientProfile { bundle, folder, servers, tenant } = ClientProfile::load(global)?;
+            (Some(OperatorIdentity::new(bundle, folder)?), servers, tenant)
+        };
+        let mut client = Self {
+            operator,
+            token,
+            network: ControlNetwork::for_command(),
+            servers: Vec::new(),
             current: AtomicUsize::new(0),
             accepts_older: false,
             timeout: Duration::from_secs(global.timeout),
             tenant,
             schema: load_schema()?,
-        })
+        };
+        let credential = client.credential()?;
+        for addr in servers {
+            let (addr, channel) =
+                dial(&client.network, addr, credential.clone(), GrpcConfig::default())?;
+            client.servers.push((addr, Mutex::new(channel)));
+        }
+        Ok(client)
     }
 
     /// Sends a read, and retries it until a node answers.
@@ -211,8 +215,8 @@ impl Client {
             let (addr, channel) = self.server();
             let answer = within(&self.network, (addr, limit, deadline), send(channel, limit)).await;
             // Nothing is sent without a connection. Tests make theirs on another network.
-            let is_unsent =
-                answer.is_none() && self.operator.is_some() && self.network.way_to(addr).is_none();
+            let dials = self.operator.is_some() || self.token.is_some();
+            let is_unsent = answer.is_none() && dials && self.network.way_to(addr).is_none();
             let status = match answer {
                 Some(Ok(())) => return Ok(()),
                 Some(Err(status)) => status,
@@ -284,29 +288,22 @@ impl Client {
 
     /// Makes later calls use new connections, which present the current certificate. Running calls go on.
     pub(crate) fn reconnect(&self) {
-        let Some(tls) = self.tls() else { return };
+        let Ok(credential) = self.credential() else { return };
         for (addr, channel) in &self.servers {
             if let Ok((_, new)) =
-                dial(&self.network, addr.clone(), tls.clone(), GrpcConfig::default())
+                dial(&self.network, addr.clone(), credential.clone(), GrpcConfig::default())
             {
                 *storage::lock(channel) = new;
             }
         }
     }
 
-    fn tls(&self) -> Option<Arc<identity::ClientConfig>> {
-        let certificate = self.operator.as_ref()?.certificate();
-        let trust = certificate.current().trust().clone();
-        identity::client_config(&trust, Some(certificate), Arc::new(now_ms)).ok()
-    }
-
-    /// Returns a channel to the current server with a connection of its own, which survives a stall; `None` without a certificate.
+    /// Returns a channel to the current server with a connection of its own, which survives a stall; `None` in tests.
     pub(crate) fn own_channel(&self) -> Option<NodeChannel> {
-        let config = self.tls()?;
         dial(
             &self.network.patient(),
             self.server().0.to_owned(),
-            config,
+            self.credential().ok()?,
             GrpcConfig::default().for_agents(),
         )
         .ok()

@@ -1,6 +1,6 @@
 //! Channels to control nodes. They connect at their first call.
 
-use crate::{client::now_ms, failure::Failure};
+use crate::{client::now_ms, failure::Failure, token_login::TokenLogin};
 use api::{
     BoxFuture,
     network::{AddressError, GrpcConfig, ServerAddress, channel},
@@ -11,18 +11,34 @@ use std::{io, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
 
-/// A channel with the operator's certificate, and its address.
+/// The means by which the operator and the nodes prove themselves to each other.
+#[derive(Clone)]
+pub(crate) enum Credential {
+    Certificate(Arc<ClientConfig>),
+    Token(Arc<TokenLogin>),
+}
+
+/// A channel of the operator, and its address.
 pub(crate) fn dial(
     network: &ControlNetwork,
     addr: String,
-    tls: Arc<ClientConfig>,
+    credential: Credential,
     wire: GrpcConfig,
 ) -> Result<(String, Channel), Failure> {
     let host = ServerAddress::host_of(&addr);
     let wrap = move |io| -> BoxFuture<'static, io::Result<_>> {
-        let (tls, host) = (tls.clone(), host.clone());
+        let (credential, host) = (credential.clone(), host.clone());
         Box::pin(async move {
-            Ok(identity::connect_at(io, tls, &host).await.map_err(io::Error::other)?.0)
+            match credential {
+                Credential::Certificate(tls) => {
+                    Ok(identity::connect_at(io, tls, &host).await.map_err(io::Error::other)?.0)
+                }
+                Credential::Token(login) => {
+                    let (io, grant) = identity::connect_with_token(io, &login.token, &host).await?;
+                    login.grant.get_or_init(|| grant);
+                    Ok(io)
+                }
+            }
         })
     };
     let made = channel(network, &addr, wrap, wire);

@@ -76,6 +76,11 @@ impl Failure {
         if let Some(older) = outbound::find_cause::<crate::node_channel::OlderNode>(status) {
             return Self::of(exit::ERROR, "NODE_TOO_OLD", older.to_string(), UPGRADE_REMEDY);
         }
+        if let Some(unknown) = crate::retry::unknown_token(status) {
+            let failure =
+                Self::of(exit::ERROR, "TOKEN", unknown.to_string(), unknown.step.remedy());
+            return Self { code: code_word(tonic::Code::Unauthenticated).into(), ..failure };
+        }
         let error = api::status::ClientError::from(status.clone());
         // gRPC itself rejects these, so they have no reason.
         let own = |reason, message: &str, remedy| Self {

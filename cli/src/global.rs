@@ -60,6 +60,9 @@ pub struct GlobalFlags {
     #[arg(long, global = true, help_heading = HEADING, value_name = "DURATION", default_value_t = 30,
         value_parser = |text: &str| api::duration::seconds(text, 1, 3_600))]
     pub timeout: u64,
+    /// The value of `MUSTER_TOKEN`. It has no flag, because other users can read a command line.
+    #[arg(skip)]
+    pub token: Option<identity::Secret<String>>,
 }
 
 impl GlobalFlags {

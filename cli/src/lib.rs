@@ -35,6 +35,7 @@ mod retry;
 mod runner;
 mod servers;
 mod simple_kind;
+mod token_login;
 
 pub use client::{Client, request_id};
 pub use command::{
@@ -52,6 +53,7 @@ pub use profile::{
 };
 pub use render::{bytes as bytes_text, duration as duration_text, number, short as short_name};
 pub use resource_kind::{LISTED_KINDS, kind_named};
+pub use token_login::TOKEN_VARIABLE;
 
 use std::{path::Path, process::ExitCode};
 

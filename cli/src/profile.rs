@@ -141,8 +141,8 @@ fn find(global: &GlobalFlags) -> Result<PathBuf, Failure> {
         (Some(folder), None) | (None, Some(folder)) => Ok(folder),
         (None, None) => Err(Failure::usage(
             "no login was found".into(),
-            "run `muster login URL` or `muster login --token TOKEN --server host:port`, start \
-             `muster dev`, or name a folder with --identity; on a control node's machine, `muster \
+            "run `muster login URL` or `muster login --token TOKEN --server host:port`, set \
+             MUSTER_TOKEN to an API token, start `muster dev`, or name a folder with --identity; on a control node's machine, `muster \
              storage admin DIR` creates an identity",
         )),
     }

@@ -1,7 +1,7 @@
 //! Finds the registry of the control nodes, and signs in to it.
 
 use crate::{
-    client::{Client, TRY_TIMEOUT, now_ms},
+    client::{Client, TRY_TIMEOUT},
     failure::{Failure, exit},
     node_channel::NodeChannel,
     oci::{RemoteRepository, TIMEOUT},
@@ -58,18 +58,14 @@ impl RegistryClient {
             let remedy = "open its web port: docs/registry.md";
             return Err(Failure::of(exit::ERROR, "NO_REGISTRY", message, remedy));
         }
-        let operator = client.operator.as_ref().map(|operator| operator.certificate().current());
         let unusable = |error: String| {
             let message = format!("the certificate cannot be used for the registry: {error}");
             Failure::usage(message, "log in again")
         };
-        let bundle = operator.ok_or_else(|| unusable("there is none".to_owned()))?;
-        let pass = |only| {
-            bundle.pass(now_ms() + PASS_MS, only).map_err(|error| unusable(error.to_string()))
-        };
         let agents = format!("{tenant}/{AGENT_REPOSITORY}");
-        let (pass, agent_pass) = (pass(None)?, pass(Some(&agents))?);
-        let http = outbound::Tls::new(&bundle.ca_pem())
+        let (pass, trust) = client.pass(PASS_MS, None)?;
+        let (agent_pass, _) = client.pass(PASS_MS, Some(&agents))?;
+        let http = outbound::Tls::new(&trust.to_pem())
             .and_then(|tls| outbound::Client::following(&tls, outbound::Limits::Total(TIMEOUT)));
         let http = http.map_err(|error| unusable(error.to_string()))?;
         let own = format!("https://{address}");

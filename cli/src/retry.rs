@@ -23,6 +23,7 @@ use api::{
     status::ClientError,
 };
 use model::retry::Backoff;
+use outbound::{DialError, Step, find_cause};
 use std::{error::Error, time::Duration};
 use tonic::{Code, ConnectError, Status};
 
@@ -57,6 +58,9 @@ pub(crate) enum TryResult {
 
 impl TryResult {
     pub(crate) fn of(status: &Status) -> Self {
+        if unknown_token(status).is_some() {
+            return Self::Rejected;
+        }
         let error = ClientError::from(status.clone());
         if error.reason == OVERLOADED {
             return Self::Overloaded;
@@ -85,6 +89,11 @@ impl TryResult {
             Self::Unknown => effect != CallKind::NotIdempotent,
         }
     }
+}
+
+/// The cause, if a node has made no connection because it does not know the API token.
+pub(crate) fn unknown_token(status: &Status) -> Option<&DialError> {
+    find_cause::<DialError>(status).filter(|error| error.step == Step::Token)
 }
 
 /// Whether the call failed because no connection could be opened.

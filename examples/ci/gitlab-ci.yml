@@ -1,17 +1,15 @@
-# .gitlab-ci.yml of a repository with the folder app (an application repository). The runner has muster. No secret is
-# stored: the job logs in with its ID token, through the provider gitlab of docs/sign-on.md.
+# .gitlab-ci.yml of a repository with the folder app (an application repository). The runner has muster. An admin has
+# created the deployment, and the token for the project's variable MUSTER_TOKEN (masked and protected):
+#   muster role bind ci deployer --tenant acme --deployment app
+#   muster token create --kind api --name ci
 release:
   rules:
     - if: $CI_COMMIT_BRANCH == "main"
   resource_group: release
-  id_tokens:
-    MUSTER_ID_TOKEN:
-      aud: https://muster.example.com
   variables:
-    MUSTER_TENANT: acme
+    MUSTER_SERVER: https://muster.example.com
   script:
-    - export MUSTER_IDENTITY="$(mktemp -d)"
-    - trap 'muster logout' EXIT
-    - muster login https://muster.example.com --provider gitlab
+    # GitLab leaves a missing variable unset, and muster would then use a login of the runner.
+    - export MUSTER_TOKEN="$MUSTER_TOKEN"
     - muster image build app --locked --push --tag "app:$CI_COMMIT_SHA" --deploy app/deploy.yaml
     - muster rollout status app --wait=10m

@@ -1,4 +1,4 @@
-//! API tokens: `MSTA.<id>.<secret>`, passwords with which programs prove an operator at the web port.
+//! API tokens: `MSTA.<id>.<secret>`, passwords with which programs prove an operator.
 //!
 //! Unlike a join token, an API token buys no certificate and works until it expires or is revoked. The state stores
 //! only its hash.
@@ -16,6 +16,7 @@ use crate::token::{ID_CHARS, TokenError, TokenHash, is_plain, random_text};
 const PREFIX: &str = "MSTA.";
 /// 165 bits: it lives longer than a join token, and its user may try as often as the network allows.
 const SECRET_CHARS: usize = 32;
+pub(crate) const API_TOKEN_BYTES: usize = PREFIX.len() + ID_CHARS + 1 + SECRET_CHARS;
 
 /// A whole API token. `Display` prints all of it, to show it once; `Debug` hides the secret.
 #[derive(Clone)]

@@ -2,7 +2,7 @@
 //!
 //! Reading order: `principal` (identities), `authority` and `certificate` (their proof), `token` (a
 //! new member's way to its first certificate), `rotating_certificate` (the certificate in use), `tls`
-//! (checks of certificates), `api_token`,
+//! (checks of certificates), `api_token` and `token_login` (programs),
 //! `pass` and `web_certificate` (the web port), `secret` and `mask` (values that must never be printed), `sealing` (encryption of
 //! secrets), `id_token` and `login` (single sign-on), `cosign` (signatures of images).
 //!
@@ -33,6 +33,7 @@ mod service_trust;
 mod testing;
 mod tls;
 mod token;
+mod token_login;
 mod unverified;
 mod verifier;
 mod web_certificate;
@@ -50,6 +51,7 @@ pub use crate::id_token::{
 pub use crate::listed_keys::ListedKeys;
 pub use crate::login::{login_code, read_login_code, request_key_sha256};
 pub use crate::mask::Mask;
+pub use crate::pass::token_of_pass;
 pub use crate::principal::{IDENTITY_BYTES_MAX, Identity, Principal, PrincipalError};
 pub use crate::rotating_certificate::RotatingCertificate;
 pub use crate::sealing::{HmacSha256, SealingKey, SealingKeys, hmac_sha256};
@@ -64,6 +66,9 @@ pub use crate::tls::{
     connect_to_node, peer_port_config,
 };
 pub use crate::token::{JoinToken, TOKEN_BYTES, TokenError, TokenHash};
+pub use crate::token_login::{
+    TokenGrant, TokenRefusal, accept_token, connect_with_token, read_token_id,
+};
 pub use crate::unverified::{UnverifiedServer, connect_unverified};
 pub use crate::web_certificate::{WebCertificate, web_port_config};
 pub use crate::x509::key_sha256;

@@ -4,12 +4,16 @@
 //! `MSTP.CERTIFICATE.UNTIL.REPOSITORY.SIGNATURE`: the certificate, the end of the pass in Unix milliseconds, the only
 //! repository that it pulls from (empty: all rights of its holder), and the signature of the certificate's key. The
 //! authority's certificate is enough to check it; no state is kept.
+//!
+//! The pass of an API token has the token's id in place of the certificate, and a MAC as its signature. It ends with
+//! the token.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::hmac;
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::SignatureScheme;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -18,10 +22,14 @@ use rustls::server::danger::ClientCertVerifier;
 
 use crate::certificate::CertificateBundle;
 use crate::error::Error;
+use crate::sealing::{SealingKeys, hmac_sha256};
 use crate::secret::Secret;
 use crate::tls::{Peer, TrustRoot, provider};
+use crate::token::TokenHash;
+use crate::token_login::{TokenGrant, pass_key};
 use crate::verifier::{CallerVerifier, ExpectedPeer};
 use crate::x509;
+use model::Name;
 
 const PREFIX: &str = "MSTP.";
 /// Longest pass that is read.
@@ -59,12 +67,7 @@ impl CertificateBundle {
 impl TrustRoot {
     /// The holder of a valid pass, and the repository to which the pass is limited.
     pub fn holder_of(&self, pass: &str, now_ms: u64) -> Option<(Peer, Option<String>)> {
-        let fields = pass.strip_prefix(PREFIX).filter(|_| pass.len() <= BYTES_MAX)?;
-        let [certificate, until, repository, signature] =
-            fields.split('.').collect::<Vec<_>>().try_into().ok()?;
-        if until.parse::<u64>().ok()? <= now_ms {
-            return None;
-        }
+        let [certificate, until, repository, signature] = fields(pass, now_ms)?;
         let certificate = CertificateDer::from(URL_SAFE_NO_PAD.decode(certificate).ok()?);
         let chain =
             WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots().ok()?), provider());
@@ -76,12 +79,46 @@ impl TrustRoot {
         let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key);
         key.verify(&signed(until, repository), &signature).ok()?;
-        let repository = String::from_utf8(URL_SAFE_NO_PAD.decode(repository).ok()?).ok()?;
-        Some((
-            Peer::from_certificate(&certificate).ok()?,
-            Some(repository).filter(|name| !name.is_empty()),
-        ))
+        let only = repository_of(repository)?;
+        Some((Peer::from_certificate(&certificate).ok()?, (!only.is_empty()).then_some(only)))
     }
+}
+
+impl TokenGrant {
+    /// A pass that ends at this time, or with the token. With a repository it only pulls from there.
+    pub fn pass(&self, until_ms: u64, repository: Option<&str>) -> Secret<String> {
+        let (id, until) = (&self.id, until_ms.to_string());
+        let repository = URL_SAFE_NO_PAD.encode(repository.unwrap_or_default());
+        let mac = hmac_sha256(self.pass_key.expose(), &signed(&until, &repository));
+        Secret::new(format!("{PREFIX}{id}.{until}.{repository}.{}", URL_SAFE_NO_PAD.encode(mac)))
+    }
+}
+
+/// The id of the API token of a valid pass, and the repository to which the pass is limited. `stored` finds the hash
+/// of a token that has not ended.
+pub fn token_of_pass(
+    pass: &str,
+    now_ms: u64,
+    keys: &SealingKeys,
+    stored: impl FnOnce(&Name) -> Option<TokenHash>,
+) -> Option<(Name, Option<String>)> {
+    let [id, until, repository, mac] = fields(pass, now_ms)?;
+    let id = Name::new(id).ok()?;
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &pass_key(keys, &stored(&id)?));
+    hmac::verify(&key, &signed(until, repository), &URL_SAFE_NO_PAD.decode(mac).ok()?).ok()?;
+    let only = repository_of(repository)?;
+    Some((id, (!only.is_empty()).then_some(only)))
+}
+
+/// The fields of a pass that has not ended.
+fn fields(pass: &str, now_ms: u64) -> Option<[&str; 4]> {
+    let fields = pass.strip_prefix(PREFIX).filter(|_| pass.len() <= BYTES_MAX)?;
+    let fields: [&str; 4] = fields.split('.').collect::<Vec<_>>().try_into().ok()?;
+    (fields[1].parse::<u64>().ok()? > now_ms).then_some(fields)
+}
+
+fn repository_of(field: &str) -> Option<String> {
+    String::from_utf8(URL_SAFE_NO_PAD.decode(field).ok()?).ok()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! TLS at both ends: only TLS 1.3, only ring, no session resumption (every connection proves its
 //! certificate again). It runs over any byte stream, so that a simulation can use its own.
 //!
-//! Client port: a certificate is optional. A caller without one is anonymous and may only fetch the
+//! Client port: a certificate is optional. A caller without one or an API token is anonymous and may only fetch the
 //! authority's certificate and enrol. An invalid certificate ends the handshake. Peer port: only
 //! this cluster's control nodes may connect. Clients accept only a node of their cluster,
 //! identified by its URI, whatever address they dialled.
@@ -34,6 +34,7 @@ use crate::error::Error;
 use crate::principal::{Identity, Principal};
 use crate::rotating_certificate::RotatingCertificate;
 use crate::token::sha256;
+use crate::token_login::TOKEN_LOGIN;
 use crate::verifier::{CallerVerifier, ExpectedPeer, ServerVerifier, TrustAnchor, presented};
 use crate::x509::{self, CertificateFields};
 use model::Name;
@@ -327,7 +328,7 @@ fn server_config(
         .with_cert_resolver(Arc::new(certificate));
     config.alpn_protocols = vec![HTTP2.to_vec()];
     if !peers_only {
-        config.alpn_protocols.push(HTTP1.to_vec());
+        config.alpn_protocols = vec![TOKEN_LOGIN.to_vec(), HTTP2.to_vec(), HTTP1.to_vec()];
     }
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

@@ -1,6 +1,7 @@
 //! Environment variables. Their values may be any bytes, such as a name in another encoding.
 
-use cli::Failure;
+use cli::{Failure, TOKEN_VARIABLE};
+use identity::{JoinToken, Secret};
 use std::{env, ffi::OsString, os::unix::ffi::OsStrExt};
 
 /// Beginning of the names of muster's own variables.
@@ -14,6 +15,18 @@ pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
         Some((name.into_string().ok()?, value.into_string().ok()?))
     };
     env::vars_os().filter_map(text)
+}
+
+/// Reads `MUSTER_TOKEN`, and removes it, so that no child process inherits it. A join token stays for scripts that
+/// log in with it. Call this before the first thread starts.
+#[expect(unsafe_code, reason = "only this reaches every child process, also those of libraries")]
+pub(crate) fn take_token() -> Option<Secret<String>> {
+    let text = env::var(TOKEN_VARIABLE).ok()?;
+    if text.trim().parse::<JoinToken>().is_err() {
+        // SAFETY: the process has no other thread yet.
+        unsafe { env::remove_var(TOKEN_VARIABLE) };
+    }
+    Some(Secret::new(text))
 }
 
 /// Checks that muster's own variables are text.

@@ -81,10 +81,12 @@ fn main() -> ExitCode {
     if let Err(failure) = environment::check(std::env::vars_os()) {
         return failure.show(cli::Output::asked_by(std::env::args_os().skip(1)));
     }
-    let muster = match command_line::read() {
+    let mut muster = match command_line::read() {
         Ok(muster) => muster,
         Err(code) => return code,
     };
+    let token = environment::take_token();
+    muster.global.token = token.filter(|_| matches!(muster.verb, Verb::Cli(_) | Verb::WhatIf(_)));
     let ended = |done: anyhow::Result<()>| {
         done.map_or_else(|error| errors::report(&error, &muster.global), |()| ExitCode::SUCCESS)
     };

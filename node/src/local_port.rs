@@ -56,8 +56,11 @@ impl LocalPort {
         let slot = self.slots.clone().try_acquire_owned();
         let slot =
             slot.map_err(|_full| node_core::grpc_status::of_ledger(&consensus::Error::Overloaded))?;
-        let connection =
-            ConnectionInfo { peer: peer.map(Arc::new), slot: Some(Arc::new(slot)), source: None };
+        let connection = ConnectionInfo {
+            peer: peer.map(Arc::new),
+            slot: Some(Arc::new(slot)),
+            ..ConnectionInfo::default()
+        };
         let named = move |mut request: Request<Body>| {
             request.extensions_mut().insert(connection.clone());
             request
@@ -85,7 +88,7 @@ impl LocalPort {
                 let (peer, slot) = (peer.map(Arc::new), Some(Arc::new(slot)));
                 Ok::<_, std::io::Error>(CallerConnection::new(
                     io,
-                    ConnectionInfo { peer, slot, source: None },
+                    ConnectionInfo { peer, slot, ..ConnectionInfo::default() },
                 ))
             });
             std::future::ready(connection)

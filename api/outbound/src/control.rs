@@ -173,6 +173,10 @@ impl ControlNetwork {
                     lock(&self.memory).note_success(&addr, path, took);
                     return Ok(stream);
                 }
+                // A control node has answered, and the other ways lead to the same one.
+                Err(fault) if fault.step >= Step::Release => {
+                    return Err(io::Error::other(fault.alone()));
+                }
                 Err(fault) => fault,
             };
             next_at = Instant::now();

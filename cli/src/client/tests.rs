@@ -174,6 +174,7 @@ pub(crate) fn client(addrs: &[String], timeout_ms: u64) -> Client {
     };
     Client {
         operator: None,
+        token: None,
         network: ControlNetwork::for_command(),
         servers: addrs.iter().map(dial).collect(),
         current: AtomicUsize::new(0),
@@ -321,6 +322,7 @@ pub(crate) async fn session_with_rejecting_nodes(
         dry_run: false,
         yes: false,
         allow_removal: Vec::new(),
+        token: None,
     };
     Session {
         client: client(&addrs, 10_000),

@@ -18,10 +18,11 @@ use api::{
     rpc::{self, Method},
     v1,
 };
-use identity::{CertificateBundle, CertificateRequest, JoinToken, Name, Principal};
+use identity::{
+    ApiToken, CertificateBundle, CertificateRequest, JoinToken, Name, Principal, Secret,
+};
 use serde_json::json;
 use std::{
-    env,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
     process::ExitCode,
@@ -59,7 +60,7 @@ pub(super) async fn run(arguments: Arguments, global: &GlobalFlags) -> Result<Ex
         (None, Some(token)) => with_token(token, global).await,
         (None, None) => Err(Failure::usage("a URL or a token is missing".into(), remedy)),
         // A variable that was left in the environment does not prevent single sign-on.
-        (Some(_), Some(token)) if env::var("MUSTER_TOKEN").ok().as_ref() != Some(token) => {
+        (Some(_), Some(token)) if global.token.as_ref().map(Secret::expose) != Some(token) => {
             Err(Failure::usage("a URL and --token exclude each other".into(), remedy).at("token"))
         }
         (Some(url), _) => {
@@ -97,6 +98,11 @@ fn store(folder: &Path, bundle: &CertificateBundle, file: &ClientFile) -> Result
 }
 
 async fn with_token(text: &str, global: &GlobalFlags) -> Result<ExitCode, Failure> {
+    if text.trim().parse::<ApiToken>().is_ok() {
+        let remedy = "set MUSTER_TOKEN to the token and MUSTER_SERVER to the address of a control \
+                      node, and run the other commands without `muster login`";
+        return Err(Failure::usage("an API token needs no login".into(), remedy).at("token"));
+    }
     let token: JoinToken = text.parse().map_err(|error| {
         Failure::usage(format!("the token is invalid: {error}"), "copy the full token").at("token")
     })?;

@@ -1,7 +1,7 @@
 //! `muster token`: manages the tokens with which nodes, agents and operators join, and those of programs.
 
 use crate::{
-    client::{Client, now_ms, request_id},
+    client::{Client, request_id},
     command::{Session, delete, get},
     failure::{Failure, exit},
     global::Output,
@@ -15,7 +15,7 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Lifetime of a pass in ms, unless the certificate ends earlier.
+/// Lifetime of a pass in ms, unless the certificate or the API token ends earlier.
 const PASS_MS: u64 = 12 * 60 * 60 * 1_000;
 
 /// Verbs of `muster token`.
@@ -32,7 +32,7 @@ pub enum Verb {
     #[command(after_help = "Examples:\n  \
         muster token list")]
     List,
-    /// Print a password for docker login and npm that works for 12 hours, or until the login ends
+    /// Print a password for docker login and npm that works for 12 hours, or until the login or the API token ends
     #[command(after_help = "Examples:\n  \
         muster token pass | docker login muster.example.com --username ci --password-stdin")]
     Pass,
@@ -108,7 +108,7 @@ pub(crate) enum MemberKind {
     Agent,
     /// An operator
     Operator,
-    /// A program that uses the token as an operator's password, such as docker login
+    /// A program that uses the token as an operator's password, such as docker login, or this CLI with MUSTER_TOKEN
     Api,
 }
 
@@ -145,11 +145,7 @@ async fn confirm(session: &Session) -> Result<(), Failure> {
 async fn pass(session: &Session) -> Result<(), Failure> {
     // The pass is signed here, so only a call shows that the login has not been revoked.
     session.client.call(rpc::callers::Get, v1::GetCallerRequest::default()).await?;
-    let bundle = session.client.operator.as_ref().map(|own| own.certificate().current());
-    let pass = bundle.and_then(|bundle| bundle.pass(now_ms() + PASS_MS, None).ok());
-    let pass = pass.ok_or_else(|| {
-        Failure::usage("the key of the login cannot sign a pass".into(), "log in again")
-    })?;
+    let (pass, _) = session.client.pass(PASS_MS, None)?;
     if session.printer.is_structured() {
         return session.printer.document(&json!({ "pass": pass.expose() }));
     }

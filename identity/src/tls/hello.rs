@@ -7,6 +7,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
 use super::{Peer, ServerStream, TlsError};
+use crate::token_login::TOKEN_LOGIN;
 
 /// Operators also offer this protocol name. No server chooses it.
 pub(super) const OPERATOR: &[u8] = b"muster-operator";
@@ -23,7 +24,8 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Hello<IO> {
 
     /// Whether the caller says that it is an operator. Nothing is proven yet, so this must not decide about access.
     pub fn claims_operator(&self) -> bool {
-        self.0.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == OPERATOR))
+        let is_claim = |name: &[u8]| name == OPERATOR || name == TOKEN_LOGIN;
+        self.0.client_hello().alpn().is_some_and(|mut names| names.any(is_claim))
     }
 
     /// Completes the handshake. `None` is an anonymous caller (client port only). The caller sets the deadline.

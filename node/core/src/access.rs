@@ -18,6 +18,7 @@ pub mod span;
 mod stream_auth;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
 use crate::{
     grpc_status::{AccessError, rejected},
@@ -27,12 +28,13 @@ pub use layer::AccessLayer;
 use rules::{Check, authorized, authorized_within_limits};
 pub use rules::{Visibility, authorized_somewhere};
 use stream_auth::CallAuth;
+pub use tokens::live_token;
 
 use crate::{NodeContext, grpc_status};
 use api::access::{AccessRule, RequiredScope, TenantRequest};
 use consensus::Ledger;
 use identity::Principal;
-use model::{Caller, Digest, Name, RequestId, Role, State, Timestamp};
+use model::{Caller, Digest, Name, RequestId, Role, State};
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
@@ -45,9 +47,11 @@ use tonic::{Request, Status, Streaming};
 
 /// The caller of a connection. tonic adds it to each request. The connection's slot on the port is
 /// free again when the last clone is dropped. A REST call has none: the web port counts its own connections.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ConnectionInfo {
     pub peer: Option<Arc<identity::Peer>>,
+    /// The id of the API token with which the caller's access ends.
+    pub token: Option<Name>,
     /// Held for as long as the connection lives.
     pub slot: Option<Arc<OwnedSemaphorePermit>>,
     /// The caller's address, on a direct connection.
@@ -64,6 +68,7 @@ struct Authenticated {
     method: String,
     /// Expiry of the caller's certificate or sign-in, in Unix ms.
     not_after_ms: Option<u64>,
+    token: Option<Name>,
     granted: Arc<AtomicBool>,
     quota: Arc<CallQuota>,
 }
@@ -174,9 +179,11 @@ impl NodeContext {
     ) -> AuthorizedCall<T> {
         authenticated.granted.store(true, Ordering::Relaxed);
         let deadline = self.deadline(request.metadata().as_ref());
-        let Authenticated { principal, key, caller, requirement, method, not_after_ms, .. } =
-            authenticated;
-        let auth = CallAuth { principal, requirement, tenant, not_after_ms, is_limited: false };
+        let Authenticated {
+            principal, key, caller, requirement, method, not_after_ms, token, ..
+        } = authenticated;
+        let auth =
+            CallAuth { principal, requirement, tenant, not_after_ms, token, is_limited: false };
         AuthorizedCall { caller, request: request.into_inner(), deadline, key, method, auth }
     }
 
@@ -242,6 +249,7 @@ impl<T> AuthorizedCall<T> {
             requirement,
             tenant: None,
             not_after_ms: None,
+            token: None,
             is_limited: false,
         };
         Self { caller, request, deadline, key: None, method: String::new(), auth }
@@ -270,6 +278,7 @@ impl<T> AuthorizedCall<T> {
             requirement: &READING,
             tenant,
             not_after_ms: None,
+            token: None,
             is_limited: false,
         };
         Self { caller, request, deadline, key: None, method: String::new(), auth }
@@ -354,12 +363,14 @@ impl<T> AuthorizedCall<T> {
         }
     }
 
-    /// Rejects a caller whose certificate or sign-in has expired since the call began. For long streams.
+    /// Rejects a caller whose certificate, sign-in or API token has ended since the call began. For long streams.
     ///
     /// # Errors
-    /// UNAUTHENTICATED `CERTIFICATE` or `SIGN_IN_ENDED`.
-    pub fn check_not_expired(&self, now: Timestamp) -> Result<(), Status> {
-        self.auth.check_not_expired(now).map_err(grpc_status::of_denied)
+    /// UNAUTHENTICATED `CERTIFICATE`, `SIGN_IN_ENDED` or `TOKEN`.
+    pub fn check_not_expired(&self, context: &NodeContext) -> Result<(), Status> {
+        let now = context.clock.now();
+        let checked = context.ledger.read(|state| self.auth.check_not_expired(state, now));
+        checked.map_err(grpc_status::of_denied)
     }
 
     /// The tenants in which `state` gives the caller at least `role`.

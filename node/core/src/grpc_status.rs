@@ -11,7 +11,7 @@ use tonic_types::{ErrorDetails, StatusExt};
 pub const PAGE_EXPIRED: &str = "PAGE_EXPIRED";
 /// UNAUTHENTICATED: the method needs a certificate, and the caller has none or an expired one.
 pub const CERTIFICATE: &str = "CERTIFICATE";
-/// UNAUTHENTICATED: a join token is unknown, spent or wrong.
+/// UNAUTHENTICATED: a join token is unknown, spent or wrong, or an API token has ended.
 pub const TOKEN: &str = "TOKEN";
 /// PERMISSION_DENIED: the method is not for this kind of caller.
 pub const CALLER: &str = "CALLER";
@@ -100,6 +100,9 @@ pub fn of_denied(denied: AccessError) -> Status {
     let (class, code, remedy) = match denied {
         AccessError::Unauthenticated => {
             (Class::Unauthenticated, CERTIFICATE, "log in, and use the certificate from the login")
+        }
+        AccessError::TokenEnded => {
+            (Class::Unauthenticated, TOKEN, "ask an admin of the control plane for a new token")
         }
         AccessError::Caller { .. } => {
             (Class::PermissionDenied, CALLER, "use an identity of a kind that this method allows")
@@ -209,6 +212,9 @@ pub enum AccessError {
     /// UNAUTHENTICATED: the sign-in of a person is not valid any more.
     #[error("the sign-in has expired or was revoked")]
     SignInEnded,
+    /// UNAUTHENTICATED: the API token of the connection is not valid any more.
+    #[error("the API token has expired or was revoked")]
+    TokenEnded,
     /// PERMISSION_DENIED: the method is not open to this kind of caller.
     #[error("caller of kind {kind} may not make this request")]
     Caller {

@@ -52,7 +52,7 @@ pub fn serve_port<Io: ByteStream + 'static>(
     routes: Routes,
     port: Port,
 ) -> JoinHandle<()> {
-    tokio::spawn(serve(context, accept(incoming, &port, context.config.accept), routes, &port))
+    tokio::spawn(serve(context, accept(incoming, &port, context), routes, &port))
 }
 
 /// Like [`serve_port`], but only agents are served on the current runtime. Handshakes and all other callers get
@@ -67,7 +67,7 @@ pub fn serve_apart(
     // It has room for all connections, because a full queue would hold up the operators too.
     let (to_agents, mut of_agents) =
         mpsc::channel(port.connections_max.clamp(1, Semaphore::MAX_PERMITS));
-    let connections = accept(incoming, &port, context.config.accept);
+    let connections = accept(incoming, &port, context);
     let of_others = connections.filter_map(move |connection| {
         let to_agents = to_agents.clone();
         async move {

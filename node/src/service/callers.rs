@@ -96,7 +96,7 @@ impl Service for Callers {
             return Err(rejected(bad_field(
                 "",
                 "creating a sign-in link requires a client certificate",
-                "run `muster ui`, or paste the API token into the console",
+                "paste the API token into the console, or run `muster ui` with a login",
             )));
         }
         if let Caller::Person { sign_in: id, .. } = &call.caller {

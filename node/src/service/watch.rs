@@ -254,7 +254,7 @@ impl Watcher {
 
     /// Sends a bookmark for `position`, if the client asked for bookmarks.
     async fn send_bookmark(&self, position: Revision) -> Result<(), Status> {
-        self.call.check_not_expired(self.context.clock.now())?;
+        self.call.check_not_expired(&self.context)?;
         if !self.call.request.bookmarks {
             return Ok(());
         }

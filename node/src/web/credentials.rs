@@ -1,6 +1,6 @@
 //! The caller of a request at the web port.
 //!
-//! An API token is the password of an operator, a pass that of the holder of a certificate: with HTTP Basic under any
+//! An API token is the password of an operator, a pass that of the holder of a certificate or token: with HTTP Basic under any
 //! user name, or as a bearer token. Then the same access check applies as for the caller's own calls.
 
 use consensus::Ledger;
@@ -9,8 +9,8 @@ use hyper::{
     header::{AUTHORIZATION, HOST, ORIGIN},
 };
 use identity::{ApiToken, Principal, password_of};
-use model::{Digest, Name, PersonUse, TokenKind, rejection::Code};
-use node_core::NodeContext;
+use model::{Digest, Name, PersonUse, TokenKind};
+use node_core::{NodeContext, access::live_token};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -57,23 +57,29 @@ pub(super) async fn caller(
     })
 }
 
-/// Records that a caller has shown an invalid token or password. The record names only a token that exists.
+/// Records that a caller has shown an invalid token or password.
 pub(super) fn record_invalid(
     context: &NodeContext,
     action: &'static str,
     token: Option<&ApiToken>,
 ) {
     let id = token.and_then(|token| Name::new(token.id()).ok());
-    let id = id.filter(|id| context.ledger.read(|state| state.tokens.contains(id)));
-    let resource = id.map(|id| format!("tokens/{id}")).unwrap_or_default();
-    node_core::audit::refused(context, action, &resource, Code::TokenInvalid.as_str());
+    context.record_invalid_token(action, id.as_ref());
 }
 
 /// The holder of a pass. An agent counts only while no other machine has joined as its host, and a person only
 /// while the sign-in lasts.
 fn holder(context: &NodeContext, pass: &str, pulls: Option<&str>) -> Option<Principal> {
-    let (peer, only) = context.authority.trust().holder_of(pass, context.clock.now().0)?;
-    if only.is_some_and(|only| pulls != Some("") && pulls != Some(&only)) {
+    let covers =
+        |only: Option<&str>| only.is_none_or(|only| pulls == Some("") || pulls == Some(only));
+    let (now_ms, keys) = (context.clock.now().0, context.authority.sealing_keys());
+    let stored = |id: &Name| context.api_token(id).map(|(_, hash)| hash);
+    if let Some((id, only)) = identity::token_of_pass(pass, now_ms, &keys, stored) {
+        let (name, _) = context.api_token(&id)?;
+        return covers(only.as_deref()).then_some(Principal::Operator { name });
+    }
+    let (peer, only) = context.authority.trust().holder_of(pass, now_ms)?;
+    if !covers(only.as_deref()) {
         return None;
     }
     let is_current = match &peer.principal {
@@ -102,16 +108,9 @@ fn operator(context: &NodeContext, token: &ApiToken) -> Option<Name> {
 pub(super) fn valid_token(context: &NodeContext, token: &ApiToken) -> Option<(Name, TokenKind)> {
     let id = Name::new(token.id()).ok()?;
     context.ledger.read(|state| {
-        let known = state.tokens.get(&id).filter(|token| !state.is_unconfirmed(&token.meta))?;
+        let known = live_token(state, &id, context.clock.now())?;
         let hash: identity::TokenHash = known.secret_hash.parse().ok()?;
-        let now = state.time_at(context.clock.now());
-        let is_valid = match &known.kind {
-            TokenKind::Person(_) => state.person_sign_in(&id, now).is_some(),
-            kind => {
-                known.expires_at > now && kind.parent().is_none_or(|id| state.tokens.contains(id))
-            }
-        };
-        (is_valid && hash.is_same(&token.hash())).then(|| (id, known.kind.clone()))
+        hash.is_same(&token.hash()).then(|| (id, known.kind.clone()))
     })
 }
 

@@ -23,7 +23,7 @@ use hyper::{
     body::Frame,
     header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue},
 };
-use identity::{Peer, Principal};
+use identity::Principal;
 use model::{Caller, Class};
 use node_core::{
     NodeContext,
@@ -34,10 +34,7 @@ use node_core::{
     limits::{PoolShare, QuotaOwner, parsed_size},
 };
 use percent_encoding::percent_decode_str;
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::OnceLock, time::Duration};
 use tokio::time::{timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status, service::Routes};
@@ -159,14 +156,6 @@ impl RestGateway {
             let action = node_core::audit::call_action(&call.path());
             node_core::audit::denied(&self.context, Some(&principal), (&action, None), denied);
         })?;
-        // The caller has proved no key, so it cannot ask for a certificate.
-        let peer = Peer {
-            principal,
-            serial: 0,
-            not_before_ms: 0,
-            not_after_ms: u64::MAX,
-            key_sha256: [0; 32],
-        };
         // The end of a stream of requests tells the service that its caller is gone.
         let gone = CancellationToken::new();
         let open = stream::pending()
@@ -176,7 +165,7 @@ impl RestGateway {
         let _caller = gone.drop_guard();
         let request = Request::post(call.path())
             .header(CONTENT_TYPE, "application/grpc")
-            .extension(ConnectionInfo { peer: Some(Arc::new(peer)), slot: None, source: None })
+            .extension(ConnectionInfo::without_key(principal))
             .body(tonic::body::Body::new(body));
         let request = request.map_err(|error| Status::internal(error.to_string()))?;
         let Ok(response) = self.access.layer(self.routes.clone()).oneshot(request).await;

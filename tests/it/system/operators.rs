@@ -1,6 +1,8 @@
 //! Errors and outputs for operators, of the CLI and of `serve`: each is correct, has the documented
 //! shape, and names a remedy.
 
+mod pipeline;
+
 use crate::BINARY;
 use serde_json::Value;
 use std::{fs, path::Path, process::Command};

@@ -3,7 +3,7 @@
 use super::Path;
 use crate::{ProxyFault, find_cause};
 use api::network::ServerAddress;
-use identity::TlsError;
+use identity::{TlsError, TokenRefusal};
 use std::{fmt::Display, io, time::Duration};
 
 /// A step of a connection. If several ways fail, the highest step says most about the remedy.
@@ -25,6 +25,10 @@ pub enum Step {
     Expiry,
     /// The address of a client port was written like that of a web port.
     Scheme,
+    /// The control node is too old for an API token.
+    Release,
+    /// The control node does not know the caller's API token.
+    Token,
 }
 
 /// The default client port.
@@ -52,6 +56,12 @@ impl Step {
             Self::Scheme => {
                 "7400 is usually the client port: write its address without https://, or name the web port, usually 7402"
             }
+            Self::Release => {
+                "upgrade the control nodes, or unset MUSTER_TOKEN and use `muster login`"
+            }
+            Self::Token => {
+                "check MUSTER_TOKEN and MUSTER_SERVER, or ask an admin for a new token; after a restore, an admin runs `muster token confirm`"
+            }
         }
     }
 
@@ -67,10 +77,18 @@ pub(super) struct Fault {
 }
 
 impl Fault {
+    /// This fault as that of all ways.
+    pub(super) fn alone(self) -> DialError {
+        DialError { step: self.step, text: self.text }
+    }
+
     /// Classifies the failure of mutual TLS.
     pub(super) fn of_handshake(error: &io::Error) -> Self {
         let (tls, cause) = (find_cause::<TlsError>(error), crate::Error::of(error));
-        if tls.is_some_and(TlsError::is_expiry) {
+        if let Some(refusal) = find_cause::<TokenRefusal>(error) {
+            let step = if *refusal == TokenRefusal::Unknown { Step::Token } else { Step::Release };
+            step.because(refusal)
+        } else if tls.is_some_and(TlsError::is_expiry) {
             Step::Expiry.because(cause)
         } else if tls.is_some_and(TlsError::is_other_server) {
             Step::Certificate.because(format!("wrong certificate: {cause}"))

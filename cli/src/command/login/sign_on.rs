@@ -162,7 +162,8 @@ async fn end_sign_in(client: Result<Client, Failure>) -> Result<(), Failure> {
 
 fn impatient_client(folder: &Path, global: &GlobalFlags) -> Result<Client, Failure> {
     let timeout = global.timeout.min(CALL_SECONDS_MAX);
-    Client::open(&GlobalFlags { identity: Some(folder.to_owned()), timeout, ..global.clone() })
+    let identity = Some(folder.to_owned());
+    Client::open(&GlobalFlags { identity, timeout, token: None, ..global.clone() })
 }
 
 /// Asks before the key of a local operator is lost. It may be the only way in while the provider is down.

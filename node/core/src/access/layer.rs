@@ -242,6 +242,9 @@ impl AccessLayer {
             // The certificate expired after the connection was opened.
             return Err(grpc_status::of_denied(expired(principal.as_ref())));
         }
+        if connection.token.as_ref().is_some_and(|id| self.context.api_token(id).is_none()) {
+            return Err(grpc_status::of_denied(AccessError::TokenEnded));
+        }
         if let Some(Principal::Person { sign_in }) = &principal {
             let end = self.end_of_sign_in(sign_in, info.deadline).await?;
             not_after_ms = not_after_ms.min(Some(end));
@@ -276,6 +279,7 @@ impl AccessLayer {
             requirement,
             method: info.method,
             not_after_ms,
+            token: connection.token,
             granted,
             quota,
         })

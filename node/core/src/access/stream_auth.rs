@@ -1,10 +1,10 @@
 //! Ends a stream when its caller loses the permission for it.
 //!
 //! A unary call is authorized once. A stream is authorized again before each message, and every
-//! `server.judge_ms` while it is idle. So a removed role, a distrusted host, a revoked sign-in or an expired
+//! `server.judge_ms` while it is idle. So a removed role, a distrusted host, a revoked sign-in or token, or an expired
 //! certificate ends running streams too.
 
-use super::{AuthorizedCall, authorized, authorized_within_limits, expired};
+use super::{AuthorizedCall, authorized, authorized_within_limits, expired, live_token};
 use crate::{NodeContext, grpc_status, grpc_status::AccessError};
 use api::{BoxStream, access::AccessRule};
 use consensus::Ledger;
@@ -22,13 +22,22 @@ pub(crate) struct CallAuth {
     pub(super) tenant: Option<Name>,
     /// Expiry of the caller's certificate or sign-in, in Unix ms.
     pub(super) not_after_ms: Option<u64>,
+    /// The id of the caller's API token.
+    pub(super) token: Option<Name>,
     /// Whether a limited role admitted the caller. A stream that began without a limit ends when its caller gets one.
     pub(super) is_limited: bool,
 }
 
 impl CallAuth {
-    /// Fails if the caller's certificate or sign-in has expired.
-    pub(super) fn check_not_expired(&self, now: Timestamp) -> Result<(), AccessError> {
+    /// Fails if the caller's certificate or sign-in has expired, or its API token has ended.
+    pub(super) fn check_not_expired(
+        &self,
+        state: &State,
+        now: Timestamp,
+    ) -> Result<(), AccessError> {
+        if self.token.as_ref().is_some_and(|id| live_token(state, id, now).is_none()) {
+            return Err(AccessError::TokenEnded);
+        }
         match self.not_after_ms {
             Some(end) if end <= now.0 => Err(expired(self.principal.as_ref())),
             _ => Ok(()),
@@ -36,7 +45,7 @@ impl CallAuth {
     }
 
     fn authorize(&self, state: &State, now: Timestamp) -> Result<(), AccessError> {
-        self.check_not_expired(now)?;
+        self.check_not_expired(state, now)?;
         let need = (self.requirement, self.tenant.as_ref());
         let check: super::Check =
             if self.is_limited { authorized_within_limits } else { authorized };

@@ -7,7 +7,7 @@ use crate::{
 };
 use consensus::Ledger;
 use futures::{StreamExt, stream};
-use model::{Caller, Command, Role, Scope};
+use model::{Caller, Command, Role, Scope, TokenKind};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
@@ -46,6 +46,7 @@ fn reader(not_after_ms: u64) -> AuthorizedCall<()> {
         requirement: api::access::requirement("/muster.v1.Logs/Read").unwrap(),
         tenant: Some(name("acme")),
         not_after_ms: Some(not_after_ms),
+        token: None,
     };
     AuthorizedCall { auth, ..AuthorizedCall::for_test(Caller::Operator(name("acme-viewer")), ()) }
 }
@@ -78,7 +79,7 @@ async fn stream_ends_when_caller_certificate_expires() {
     let now = node.context.clock.now().0;
     for (not_after_ms, ends) in [(now, true), (now + 3_600_000, false)] {
         let call = reader(not_after_ms);
-        assert_eq!(call.check_not_expired(node.context.clock.now()).is_err(), ends);
+        assert_eq!(call.check_not_expired(&node.context).is_err(), ends);
         let flows = stream::once(async { Ok::<_, Status>(1_u8) });
         let mut flows = node.context.while_granted(&call, Box::pin(flows));
         let code = flows.next().await.unwrap().map_err(|refused| refused.code());
@@ -86,5 +87,24 @@ async fn stream_ends_when_caller_certificate_expires() {
     }
     let quiet = stream::pending::<Result<u8, Status>>();
     let mut quiet = node.context.while_granted(&reader(now + 100), Box::pin(quiet));
+    assert_eq!(quiet.next().await.unwrap().unwrap_err().code(), Code::Unauthenticated);
+}
+
+#[tokio::test]
+async fn stream_ends_with_the_api_token_of_its_caller() {
+    let (node, id) = (seeded().await, name("k3x9a2"));
+    let (kind, secret_hash) = (TokenKind::Api { name: name("acme-viewer") }, "0".repeat(64));
+    let expires_at = node.context.clock.now().plus_ms(3_600_000);
+    node.decide(Command::CreateToken { id: id.clone(), kind, secret_hash, expires_at, uses: 1 })
+        .await;
+    let mut call = reader(u64::MAX);
+    call.auth.token = Some(id.clone());
+    assert!(call.check_not_expired(&node.context).is_ok());
+    let later = expires_at.plus_ms(60_000);
+    assert!(node.context.ledger.read(|state| call.auth.check_not_expired(state, later).is_err()));
+
+    let quiet = stream::pending::<Result<u8, Status>>();
+    let mut quiet = node.context.while_granted(&call, Box::pin(quiet));
+    node.decide(Command::RevokeToken { id }).await;
     assert_eq!(quiet.next().await.unwrap().unwrap_err().code(), Code::Unauthenticated);
 }

@@ -4,7 +4,7 @@
 //! and operators have turns of their own.
 
 use super::Port;
-use crate::access::ConnectionInfo;
+use crate::{NodeContext, access::ConnectionInfo};
 use api::{
     Incoming,
     network::{AcceptConfig, ByteStream, CallerConnection},
@@ -33,6 +33,7 @@ const CALLERS_PER_TURN: usize = WAITING_PER_TURN + 4;
 pub(super) type Connection<Io> = CallerConnection<ServerStream<Io>, ConnectionInfo>;
 
 struct Handshakes {
+    context: NodeContext,
     port: &'static str,
     tls: Arc<ServerConfig>,
     slots: Arc<Semaphore>,
@@ -51,12 +52,13 @@ struct Handshakes {
 pub(super) fn accept<Io: ByteStream + 'static>(
     incoming: Incoming<Io>,
     port: &Port,
-    config: AcceptConfig,
+    context: &NodeContext,
 ) -> Incoming<Connection<Io>> {
-    let (name, error_log) = (port.name, LogLimit::default());
+    let (name, config, error_log) = (port.name, context.config.accept, LogLimit::default());
     let turns = config.handshakes_max.clamp(1, Semaphore::MAX_PERMITS);
     let slots = port.connections_max.min(Semaphore::MAX_PERMITS);
     let handshakes = Arc::new(Handshakes {
+        context: context.clone(),
         port: name,
         tls: port.tls.clone(),
         slots: Arc::new(Semaphore::new(slots)),
@@ -100,16 +102,25 @@ impl Handshakes {
             Ok(hello) => {
                 let is_operator = hello.claims_operator();
                 let _turn = self.turn(is_operator).await?;
-                timeout(self.limit, Box::pin(hello.answer(self.tls.clone()))).await.ok()?
+                timeout(self.limit, Box::pin(self.identify(hello))).await.ok()?
             }
-            Err(error) => Err(error),
+            Err(error) => Err(io::Error::other(error)),
         };
         let proven =
             proven.inspect_err(|error| tracing::debug!(port, %error, "rejected a connection"));
-        let (stream, peer) = proven.ok()?;
-        let caller =
-            ConnectionInfo { peer: peer.map(Arc::new), slot: Some(Arc::new(slot)), source };
-        Some((stream, caller))
+        let (stream, caller) = proven.ok()?;
+        Some((stream, ConnectionInfo { slot: Some(Arc::new(slot)), source, ..caller }))
+    }
+
+    /// Completes the handshake, in which the caller shows a certificate, an API token or neither.
+    async fn identify<Io: ByteStream>(
+        &self,
+        hello: Hello<Io>,
+    ) -> io::Result<(ServerStream<Io>, ConnectionInfo)> {
+        let (mut stream, peer) = hello.answer(self.tls.clone()).await.map_err(io::Error::other)?;
+        let by_token = self.context.token_caller(&mut stream).await?;
+        let peer = peer.map(Arc::new);
+        Ok((stream, by_token.unwrap_or(ConnectionInfo { peer, ..ConnectionInfo::default() })))
     }
 
     async fn turn(&self, is_operator: bool) -> Option<SemaphorePermit<'_>> {

@@ -73,7 +73,7 @@ impl Watcher {
         events: &mut JournalReader,
         before: Revision,
     ) -> Result<bool, Status> {
-        self.call.check_not_expired(self.context.clock.now())?;
+        self.call.check_not_expired(&self.context)?;
         if event.changes.iter().any(|change| self.is_own_role(change)) {
             self.reauthorize()?;
         }
@@ -105,7 +105,7 @@ impl Watcher {
             self.queue.put(batch.messages, space, before).await;
             let Some(rest) = rest else { return Ok(true) };
             // A large revision may take a slow watcher a long time.
-            self.call.check_not_expired(self.context.clock.now())?;
+            self.call.check_not_expired(&self.context)?;
             from = rest;
             batch = self.batch(&event, from, bytes_max);
         }

@@ -14,7 +14,6 @@ use api::{
 };
 use hyper::{HeaderMap, Request, Response, header::HeaderValue, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
-use identity::Peer;
 use model::Name;
 use node_core::{access::ConnectionInfo, grpc_status::rejected};
 use std::sync::Arc;
@@ -73,19 +72,8 @@ impl RestGateway {
         let tenant = first.job.as_ref().and_then(|job| Name::new(&job.tenant).ok());
         let (input, inputs) = mpsc::channel(1);
         input.try_send(first).map_err(|_| api::status::fault())?;
-        let peer = Peer {
-            principal,
-            serial: 0,
-            not_before_ms: 0,
-            not_after_ms: u64::MAX,
-            key_sha256: [0; 32],
-        };
         let mut request = tonic::Request::new(ReceiverStream::new(inputs));
-        request.extensions_mut().insert(ConnectionInfo {
-            peer: Some(Arc::new(peer)),
-            slot: None,
-            source: None,
-        });
+        request.extensions_mut().insert(ConnectionInfo::without_key(principal));
         let mut client = ExecClient::new(self.access.layer(self.routes.clone()));
         let output = Box::pin(client.run(request)).await?.into_inner();
         tokio::select! {

@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
+use tempfile::TempDir;
 
 /// Variables that a Git hook inherits. They would lead commands to the user's own repository.
 pub(super) const REPOSITORY_VARIABLES: [&str; 6] = [
@@ -32,6 +33,21 @@ pub(super) struct Checkout {
     pub(super) time: String,
     /// Keeps other builds out of the folder.
     _lock: File,
+    /// Holds the folder for a user who cannot write to a cache, as in some CI jobs.
+    _spare: Option<TempDir>,
+}
+
+/// The cache, or else a temporary folder.
+fn place() -> Result<(PathBuf, Option<TempDir>), Failure> {
+    if let Some(cache) = cache_folder()
+        && fs::create_dir_all(&cache).and_then(|()| tempfile::tempfile_in(&cache)).is_ok()
+    {
+        return Ok((cache, None));
+    }
+    let spare = tempfile::tempdir().map_err(|error| {
+        failed(format!("cannot create a folder for checkouts: {error}"), "set XDG_CACHE_HOME")
+    })?;
+    Ok((spare.path().to_owned(), Some(spare)))
 }
 
 impl Checkout {
@@ -41,15 +57,14 @@ impl Checkout {
         (url, revision): (&str, &str),
         pin: Option<&str>,
     ) -> Result<Self, Failure> {
-        let cache = cache_folder().ok_or_else(|| {
-            failed("cannot create a folder for checkouts".to_owned(), "set XDG_CACHE_HOME")
-        })?;
+        let (cache, _spare) = place()?;
         let folder = cache.join(&Digest::of(url.as_bytes()).to_hex()[..16]);
         fs::create_dir_all(&folder).map_err(unusable(&folder))?;
         let lock =
             File::create(folder.with_extension("lock")).and_then(|file| file.lock().map(|()| file));
         let _lock = lock.map_err(unusable(&folder))?;
-        let mut checkout = Self { folder, commit: String::new(), time: String::new(), _lock };
+        let mut checkout =
+            Self { folder, commit: String::new(), time: String::new(), _lock, _spare };
         checkout.remove();
         let failure = |remedy| move |problem| failed(format!("{url}: {problem}"), remedy);
         // With all commits: a pinned one is seldom the newest, and not every server sends it alone.

@@ -53,7 +53,7 @@ fn word(answer: Result<(), AccessError>) -> &'static str {
     match answer {
         Ok(()) => "yes",
         Err(AccessError::Unauthenticated) => "who",
-        Err(AccessError::SignInEnded) => "ended",
+        Err(AccessError::SignInEnded | AccessError::TokenEnded) => "ended",
         Err(AccessError::Caller { .. }) => "kind",
         Err(AccessError::NotVisible) => "none",
         Err(AccessError::Role { .. }) => "role",
