@@ -66,8 +66,10 @@ pub(crate) struct OperationInput {
     pub(crate) unready: BTreeSet<String>,
     /// The other ordered jobs.
     pub(crate) ready: BTreeSet<String>,
-    /// Time until jobs would stop without an agent, in ms; `None` if none would.
-    pub(crate) lease_left_ms: Option<u64>,
+    /// When jobs would stop without a further renewal, in ms of `CLOCK_BOOTTIME`; `None` if none would.
+    pub(crate) stops_at_ms: Option<u64>,
+    /// The time that the last renewal took, in ms. Known only with such jobs.
+    pub(crate) round_trip_ms: u64,
     /// Whether a job can defer the order.
     pub(crate) has_idle_probes: bool,
     /// Whether a freeze has begun since the order.

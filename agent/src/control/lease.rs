@@ -23,17 +23,28 @@ pub(crate) struct LeaseTracker {
     sent: VecDeque<(u64, u64)>,
     /// Slow grants in a row.
     slow_grants: u32,
+    /// The deadline of the last grant, also once it has passed.
+    deadline_ms: Option<u64>,
+    /// The time that it took.
+    took_ms: u64,
 }
 
 impl LeaseTracker {
     /// No lease yet.
     pub(crate) fn new() -> Self {
-        Self { lease: LeaseState::Never, sent: VecDeque::new(), slow_grants: 0 }
+        Self {
+            lease: LeaseState::Never,
+            sent: VecDeque::new(),
+            slow_grants: 0,
+            deadline_ms: None,
+            took_ms: 0,
+        }
     }
 
     /// Notes the time that a grant took. Returns whether that has changed [`Self::is_link_slow`].
     pub(crate) fn note_round_trip(&mut self, took_ms: u64) -> bool {
         let was_slow = self.is_link_slow();
+        self.took_ms = took_ms;
         // A link near the limit must not change its state with each grant.
         let limit = if was_slow { SLOW_MS / 2 } else { SLOW_MS };
         self.slow_grants = if took_ms < limit { 0 } else { self.slow_grants.saturating_add(1) };
@@ -73,9 +84,15 @@ impl LeaseTracker {
             LeaseState::Alive { until_boot_ms: before } if before >= until_boot_ms => None,
             _ => {
                 self.lease = LeaseState::Alive { until_boot_ms };
-                Some(until_boot_ms)
+                self.deadline_ms = Some(until_boot_ms);
+                self.deadline_ms
             }
         }
+    }
+
+    /// The deadline of the last grant, from which `stopAfter` counts, and the time that the grant took.
+    pub(crate) fn last_grant(&self) -> Option<(u64, u64)> {
+        Some((self.deadline_ms?, self.took_ms))
     }
 
     /// The lease at this time.
@@ -102,6 +119,7 @@ mod tests {
         assert_eq!(count.granted(1, 500), Some(1_500));
         assert_eq!(count.at(1_499), LeaseState::Alive { until_boot_ms: 1_500 });
         assert_eq!(count.at(1_500), LeaseState::Expired);
+        assert_eq!(count.last_grant(), Some((1_500, 0)));
         assert_eq!(count.granted(2, 500), Some(2_500));
         assert_eq!(count.granted(2, 9_000), None, "a grant counts once");
     }

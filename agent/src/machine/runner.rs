@@ -374,7 +374,8 @@ impl OperationRunner {
             "the upgrade was interrupted; the previous program runs".to_owned(),
         ));
         journal.save(&self.data).map_err(|error| failed(&error))?;
-        let lease_left_ms = self.situation.borrow().lease_left_ms;
+        let stops_at_ms = self.situation.borrow().stops_at_ms;
+        let lease_left_ms = stops_at_ms.and_then(|at| at.checked_sub(guard::files::boottime_ms()));
         let limit = Duration::from_millis(
             self.config.handover_ms.min(lease_left_ms.map_or(u64::MAX, |left| left / 2)),
         );

@@ -6,7 +6,7 @@ use crate::download_watch::{Contact, DownloadState, DownloadWatch};
 use crate::host::add_component;
 use crate::images::HostImages;
 use crate::machine::{OperationHandle, OperationInput, OperationOrder, OperationOutput};
-use crate::reconcile::{Deferrer, IdleWait, LeaseState};
+use crate::reconcile::{Deferrer, IdleWait};
 use api::v1::{self, agent_message::Message};
 use model::{Component, Digest, Facts, HostAction, InstalledKubernetes, OnDisconnect};
 use std::{
@@ -236,7 +236,6 @@ impl<D: Disk> AgentLoop<D> {
         if situation.order.is_none() && !self.machine.link.as_ref().is_some_and(is_on_trial) {
             return situation;
         }
-        let now = self.deps.driver.boottime_ms();
         for (key, job) in self.log.state().jobs() {
             let Some(order) = job.order.as_ref().filter(|order| order.scheduled.active) else {
                 continue;
@@ -253,7 +252,7 @@ impl<D: Disk> AgentLoop<D> {
                 situation.ready.insert(key.to_string());
             }
             if order.scheduled.workload.on_disconnect == OnDisconnect::Stop
-                && let LeaseState::Alive { until_boot_ms } = self.lease.at(now)
+                && let Some((until_boot_ms, round_trip_ms)) = self.lease.last_grant()
             {
                 // Its guard begins the stop early, so that it has ended when the lease does.
                 let workload = &order.scheduled.workload;
@@ -263,8 +262,9 @@ impl<D: Disk> AgentLoop<D> {
                     job.workloads().filter(|own| own.on_disconnect == OnDisconnect::Stop);
                 let longer_ms = stopping.map(|own| *own.process.stop_after_ms).min();
                 let ends_at = until_boot_ms.saturating_add(longer_ms.unwrap_or(0));
-                let left = ends_at.saturating_sub(now + early);
-                situation.lease_left_ms = situation.lease_left_ms.into_iter().chain([left]).min();
+                let stops_at = ends_at.saturating_sub(early);
+                situation.stops_at_ms = situation.stops_at_ms.into_iter().chain([stops_at]).min();
+                situation.round_trip_ms = round_trip_ms;
             }
         }
         situation

@@ -133,6 +133,10 @@ impl Change {
         }
     }
 
+    pub(crate) fn has_writes(&self) -> bool {
+        !self.writes.is_empty()
+    }
+
     /// Writes the files. The trial has to be saved first.
     pub(crate) fn write(&self) -> Result<(), String> {
         let failed = |path: &Path, error: io::Error| {

@@ -54,8 +54,10 @@ pub(crate) struct ConfigTrial {
     pub(crate) boot_id: String,
     /// The end of the trial, in ms since that boot.
     pub(crate) until_ms: u64,
-    /// The time since that boot, in ms, by which a new proxy has to work, so that a revert saves the `stop` jobs.
+    /// The time since that boot, in ms, by which the next start needs a lease, so that a revert saves the `stop` jobs.
     pub(crate) contact_until_ms: Option<u64>,
+    /// The part of the lease that is kept for a revert, in ms.
+    pub(crate) reserve_ms: Option<u64>,
     /// Whether another new connection is needed, because a reload may act late.
     pub(crate) reconnects: bool,
     pub(crate) reboot: Reboot,

@@ -3,6 +3,7 @@
 //! Only the beginning needs the order. Each start of the agent goes on with the trial by its record, and the result
 //! waits in the journal for a session.
 
+mod lease;
 #[cfg(test)]
 mod tests;
 
@@ -27,9 +28,6 @@ const HOLD: Duration = Duration::from_secs(10);
 const RELOAD_LIMIT: Duration = Duration::from_secs(60);
 const RESTORE_EVERY: Duration = Duration::from_secs(60);
 const PROXY_KEYS: [&str; 2] = ["network.proxy", "network.no_proxy"];
-
-const NO_CONTACT_IN_LEASE: &str =
-    "it had no contact with the control plane in time to keep its stop jobs running";
 
 /// Names of problems of the host.
 const EDITED: &str = "a configured file was edited";
@@ -106,10 +104,15 @@ impl OperationRunner {
         if change.trial.reboot != Reboot::No {
             self.await_idle(journal).await?;
         }
+        let reserve_ms = if self.may_break_contact(&change) {
+            self.lease_reserve(journal.id).await
+        } else {
+            None
+        };
         self.begin(journal.id, 0, "writing files").await?;
         // The waits may have been long.
         change = self.change_for(&order)?;
-        change.trial.contact_until_ms = self.contact_deadline(&change);
+        change.trial.reserve_ms = reserve_ms;
         let trial = &mut change.trial;
         (trial.run, trial.boot_id) = (journal.id, self.boot_id()?);
         trial.ready.clone_from(&self.situation.borrow().ready);
@@ -125,19 +128,20 @@ impl OperationRunner {
         Ok(None)
     }
 
-    /// As in an upgrade, half of the lease is left for the way back. A reload or a reboot may need longer than any lease.
-    fn contact_deadline(&self, change: &Change) -> Option<u64> {
+    /// Whether a quick revert could save `stop` jobs. A reboot ends them in any case.
+    fn may_break_contact(&self, change: &Change) -> bool {
         let (before, after) =
             (host_config::managed_settings(&self.data).settings, &change.settings.settings);
         let has_new_proxy = PROXY_KEYS.into_iter().any(|key| before.get(key) != after.get(key));
-        let is_quick = change.reload.is_empty() && change.trial.reboot == Reboot::No;
-        let left = self.situation.borrow().lease_left_ms?;
-        (has_new_proxy && is_quick).then(|| boottime_ms().saturating_add(left / 2))
+        change.trial.reboot == Reboot::No
+            && (has_new_proxy || change.has_writes() || !change.reload.is_empty())
     }
 
     async fn apply(&self, change: &mut Change) -> Result<(), String> {
         change.write()?;
-        self.reload(&change.trial, &change.reload).await?;
+        let reserve_ms = change.trial.reserve_ms;
+        self.within_lease(reserve_ms, Box::pin(self.reload(&change.trial, &change.reload))).await?;
+        change.trial.contact_until_ms = self.restart_deadline(reserve_ms).await?;
         change.trial.phase = Phase::Applied;
         change.trial.until_ms = boottime_ms() + TRIAL_MS;
         change.trial.save(&self.data).map_err(unrecorded)
@@ -188,17 +192,19 @@ impl OperationRunner {
                 return self.reboot_for(trial).await.map(|()| Next::Restart);
             }
             self.report(trial.run, HostRunState::Running, "on trial");
-            if let Some(until_ms) = trial.contact_until_ms {
-                let left = Duration::from_millis(until_ms.saturating_sub(boottime_ms()));
-                let mut situation = self.situation.clone();
-                if timeout(left, situation.wait_for(|now| now.in_contact)).await.is_err() {
-                    return Err(NO_CONTACT_IN_LEASE.to_owned());
+            if let Some(until_ms) = trial.contact_until_ms.take() {
+                if until_ms < trial.until_ms {
+                    self.await_lease(until_ms).await?;
                 }
+                // A later start must not be held to it.
+                trial.save(&self.data).map_err(unrecorded)?;
             }
             let left = Duration::from_millis(trial.until_ms.saturating_sub(boottime_ms()));
             let ready = trial.ready.clone();
-            self.steady(&move |job: &str| ready.contains(job), left, HOLD).await?;
+            let is_needed = move |job: &str| ready.contains(job);
+            self.within_lease(trial.reserve_ms, self.steady(&is_needed, left, HOLD)).await?;
             if std::mem::take(&mut trial.reconnects) {
+                trial.contact_until_ms = self.restart_deadline(trial.reserve_ms).await?;
                 trial.until_ms = boottime_ms() + TRIAL_MS;
                 return trial.save(&self.data).map(|()| Next::Restart).map_err(unrecorded);
             }

@@ -195,6 +195,7 @@ async fn stop_after_gives_an_upgrade_time_for_a_slow_link() {
     let action = v1::HostAction::Reboot.into();
     let run = Some(v1::HostRun { id: 1, action, ..Default::default() });
     bench.core.machine.accept(&v1::MachineOrders { run, ..Default::default() });
-    let left_ms = bench.core.situation().lease_left_ms.unwrap();
+    let left_ms =
+        bench.core.situation().stops_at_ms.unwrap() - bench.core.deps.driver.boottime_ms();
     assert!((120_000..140_000).contains(&left_ms), "{left_ms}");
 }

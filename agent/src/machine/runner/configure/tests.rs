@@ -28,7 +28,8 @@ struct Machine {
     run: u64,
     order: HostConfigOrder,
     in_contact: bool,
-    lease_left_ms: Option<u64>,
+    /// The round trip of a host with `stop` jobs, in ms. Its lease is renewed only before a change.
+    trip_ms: Option<u64>,
     ready: BTreeSet<String>,
     unready: BTreeSet<String>,
     /// Time is simulated from the report with this text.
@@ -62,7 +63,7 @@ impl Machine {
             run: 0,
             order: HostConfigOrder::default(),
             in_contact: true,
-            lease_left_ms: None,
+            trip_ms: None,
             ready: BTreeSet::new(),
             unready: BTreeSet::new(),
             hurries_at: "on trial",
@@ -111,7 +112,8 @@ impl Machine {
         link.situation.send_modify(|now| {
             (now.order, now.in_contact) = (self.in_contact.then_some(order), self.in_contact);
             (now.ready, now.unready) = (self.ready.clone(), self.unready.clone());
-            (now.config, now.lease_left_ms) = (Some(self.order.clone()), self.lease_left_ms);
+            (now.config, now.round_trip_ms) = (Some(self.order.clone()), self.trip_ms.unwrap_or(0));
+            now.stops_at_ms = self.stops_in(70_000);
         });
         let mut runner = runner.with_layer(&self.config);
         let mut work = Box::pin(runner.follow_orders());
@@ -128,6 +130,9 @@ impl Machine {
             let Some(report) = link.findings.borrow().report.clone() else { continue };
             if report.state() != HostRunState::Running {
                 break Some(report.text);
+            }
+            if report.text == super::lease::AWAITS_RENEWAL {
+                link.situation.send_modify(|now| now.stops_at_ms = self.stops_in(75_000));
             }
             let hurries = report.text == self.hurries_at;
             match (std::mem::replace(&mut is_paused, hurries), hurries) {
@@ -261,18 +266,6 @@ async fn power_cut_reverts_before_anything_connects_unless_the_change_is_committ
             assert_eq!(text, "reverted, because the machine restarted during the trial", "{step}");
         }
     }
-}
-
-#[tokio::test]
-async fn agent_that_keeps_failing_reverts_at_the_end_of_the_trial() {
-    let mut machine = Machine::new();
-    machine.order("1", &ALL);
-    assert_eq!(machine.start().await, None);
-    let mut trial = ConfigTrial::load(&machine.config.data).unwrap();
-    trial.until_ms = 0;
-    trial.save(&machine.config.data).unwrap();
-    recover_config(&machine.config.data, &machine.config.machine);
-    machine.assert_original();
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Reverts with damaged records, without free space, and within a lease.
 
-use super::{ALL, Machine};
+use super::{ALL, ConfigTrial, Machine, recover_config};
 use std::{fs, os::unix::fs::MetadataExt};
 
 #[tokio::test]
@@ -48,19 +48,61 @@ async fn revert_renames_the_kept_file_and_no_copy_outlasts_a_trial() {
 }
 
 #[tokio::test]
-async fn only_a_new_proxy_has_to_work_within_the_lease() {
-    for (key, is_early) in [("network.proxy", true), ("work.steps_max", false)] {
+async fn agent_that_keeps_failing_reverts_at_the_end_of_the_trial() {
+    let mut machine = Machine::new();
+    machine.order("1", &ALL);
+    assert_eq!(machine.start().await, None);
+    let mut trial = ConfigTrial::load(&machine.config.data).unwrap();
+    trial.until_ms = 0;
+    trial.save(&machine.config.data).unwrap();
+    recover_config(&machine.config.data, &machine.config.machine);
+    machine.assert_original();
+}
+
+impl Machine {
+    pub(super) fn stops_in(&self, left_ms: u64) -> Option<u64> {
+        (self.in_contact && self.trip_ms.is_some()).then(|| guard::files::boottime_ms() + left_ms)
+    }
+}
+
+#[tokio::test]
+async fn change_that_breaks_the_contact_reverts_within_the_lease_where_that_saves_jobs() {
+    for (cause, trip_ms, is_early) in [
+        ("network.proxy", Some(20), true),
+        ("file", Some(20), true),
+        ("reload", Some(20), true),
+        ("late reload", Some(20), true),
+        ("work.steps_max", Some(20), false),
+        ("reload", Some(5_000), false),
+        ("reload", None, false),
+    ] {
         let mut machine = Machine::new();
-        machine.lease_left_ms = Some(10_000);
-        machine.order("1", &[]);
-        machine.order.reload.clear();
-        machine.order.settings.insert(key.to_owned(), "1".to_owned());
-        assert_eq!(machine.start().await, None);
+        machine.trip_ms = trip_ms;
+        machine.order("1", &ALL[..usize::from(cause == "file")]);
+        machine.order.settings.insert(cause.to_owned(), "1".to_owned());
+        if !cause.ends_with("reload") {
+            machine.order.reload.clear();
+        }
+        for _ in 0..=u8::from(cause == "late reload") {
+            assert_eq!(machine.start().await, None);
+        }
         machine.in_contact = false;
         assert_eq!(machine.start().await, None);
         machine.in_contact = true;
         let text = machine.finish().await;
-        assert!(text.starts_with("reverted, because it had no contact"), "{text}");
-        assert_eq!(text.contains("stop jobs"), is_early, "{text}");
+        assert!(text.starts_with("reverted, because it had no contact"), "{cause}: {text}");
+        assert_eq!(text.contains("stop jobs"), is_early, "{cause}: {text}");
     }
+}
+
+#[tokio::test]
+async fn reload_is_given_up_only_when_the_renewals_stay_out() {
+    let mut machine = Machine::new();
+    machine.trip_ms = Some(20);
+    machine.order("1", &ALL);
+    assert_eq!(machine.finish().await, "configured");
+    machine.order("2", &ALL);
+    (machine.order.reload, machine.hurries_at) = ("sleep 600".to_owned(), "reloading");
+    assert!(machine.finish().await.contains("stop jobs"));
+    assert_eq!(machine.read("old"), "1");
 }
