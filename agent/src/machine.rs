@@ -6,6 +6,7 @@
 
 mod commands;
 mod host_config;
+mod installed;
 mod journal;
 mod kubernetes;
 mod probation;
@@ -19,10 +20,11 @@ mod units;
 pub use crate::config::ManagedSettings;
 pub(crate) use host_config::used_path;
 pub use host_config::{configured_files, edited_files, managed_settings, recover_config};
+pub use installed::{INSTALLED_PROGRAM, has_control_node};
 pub(crate) use kubernetes::HostKubernetes;
 pub use probation::note_orderly_stop;
 pub(crate) use programs::{AgentUpgrade, note_new_host};
-pub use programs::{is_upgraded, switch_program};
+pub use programs::{is_upgraded, switch_program, upgrade_reads_settings};
 pub use restart::adopt_proxy;
 pub(crate) use restart::{reap_inherited, restart};
 pub(crate) use runner::OperationRunner;

@@ -1,7 +1,7 @@
 //! The consents to root and to configurations, as files in the agent's folder.
 //!
-//! They stay out of the settings file. The installed program reads that before it starts an upgraded one, and ends for
-//! good at a setting that it does not know.
+//! They stay out of the settings file. An installed program of 0.17 reads that before it starts an upgraded one, and
+//! ends for good at a setting that it does not know.
 
 use std::fs::{DirBuilder, File};
 use std::io;

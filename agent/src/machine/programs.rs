@@ -1,9 +1,10 @@
 //! The programs of upgrades, in `programs/` of the agent's folder, and the change from one to the next.
 //!
-//! The installed program is never touched. At its start it becomes the one that `programs/current.json` names.
+//! At its start the installed program becomes the one that `programs/current.json` names.
 
 use super::{
     commands,
+    installed::{self, INSTALLED_PROGRAM, OWN},
     journal::{self, OperationJournal, OperationResult},
     probation,
 };
@@ -19,7 +20,7 @@ use std::{
     env,
     fs::{self, File},
     io,
-    os::unix::{fs::MetadataExt, process::CommandExt},
+    os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
@@ -74,22 +75,50 @@ fn current(data: &Path) -> Option<Current> {
 
 /// Size and time of the installed program.
 pub(super) fn installed_mark(data: &Path) -> (u64, i64) {
-    running().and(current(data)).map_or_else(own_mark, |current| current.installed)
+    running().and(current(data)).map_or_else(|| own_mark(data), |current| current.installed)
 }
 
-fn own_mark() -> (u64, i64) {
-    fs::metadata("/proc/self/exe").map_or((0, 0), |own| (own.len(), own.mtime()))
+fn own_mark(data: &Path) -> (u64, i64) {
+    installed::mark_of(data, Path::new(OWN))
+}
+
+/// Puts this program in the place of the install line's, if it came from an upgrade that has passed its trial.
+pub(super) fn replace_installed(data: &Path) {
+    let Some(current) = current(data) else { return };
+    if running().as_ref() != Some(&current.image) || installed::has_control_node() {
+        return;
+    }
+    let place = (Path::new(INSTALLED_PROGRAM), current.installed);
+    if let Err(error) = installed::replace(data, place, (Path::new(OWN), &current.image)) {
+        tracing::warn!(%error, "could not replace {INSTALLED_PROGRAM} with the upgraded program");
+    }
 }
 
 fn path_of(data: &Path, image: &str) -> PathBuf {
     data.join("programs").join(image.trim_start_matches("sha256:")).join("muster")
 }
 
+/// A program with the arguments of this one.
+fn with_arguments(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.args(env::args_os().skip(1));
+    command
+}
+
 /// The program of an image, with the arguments of this one.
 fn command(data: &Path, image: &str) -> Command {
-    let mut command = Command::new(path_of(data, image));
-    command.args(env::args_os().skip(1)).env(PROGRAM_VARIABLE, image);
+    let mut command = with_arguments(&path_of(data, image));
+    command.env(PROGRAM_VARIABLE, image);
     command
+}
+
+fn succeeds(mut command: Command, flag: &str) -> bool {
+    let status = command.arg(flag).stdin(Stdio::null()).stdout(Stdio::null()).status();
+    status.is_ok_and(|status| status.success())
+}
+
+fn reads_state(command: Command) -> bool {
+    succeeds(command, "--check-state")
 }
 
 pub(super) fn running() -> Option<String> {
@@ -108,10 +137,32 @@ pub fn is_upgraded() -> bool {
     running().is_some()
 }
 
-/// Becomes the program of the last upgrade, or the one before if that keeps failing. Returns if this program has to run.
+/// Whether the program of the last upgrade accepts the settings. It may know some that the installed one rejects.
+pub fn upgrade_reads_settings(data: &Path) -> bool {
+    let current = current(data).filter(|current| current.installed == own_mark(data));
+    current.filter(|_| running().is_none()).is_some_and(|current| {
+        let mut upgraded = command(data, &current.image);
+        upgraded.stderr(Stdio::null());
+        succeeds(upgraded, "--print-config")
+    })
+}
+
+/// Becomes the program of the last upgrade, or one before if that keeps failing. Returns if this program has to run.
 pub fn switch_program(data: &Path, boot_id_file: &Path) {
-    let Some(current) = current(data).filter(|_| running().is_none()) else { return };
-    if current.installed == own_mark() {
+    if running().is_some() {
+        return;
+    }
+    become_current(data, boot_id_file);
+    let original = installed::original_of(data, Path::new(OWN));
+    if let Some(original) = original.filter(|path| reads_state(with_arguments(path))) {
+        let error = with_arguments(&original).exec();
+        tracing::error!(%error, "could not start the program that was installed first");
+    }
+}
+
+fn become_current(data: &Path, boot_id_file: &Path) {
+    let Some(current) = current(data) else { return };
+    if current.installed == own_mark(data) {
         let chosen = if probation::count_start(data, boot_id_file) {
             go_back(data, current)
         } else {
@@ -128,11 +179,6 @@ pub fn switch_program(data: &Path, boot_id_file: &Path) {
 /// Chooses the newest earlier program that can read the agent's state, or else the failing one again. `None` is the
 /// installed one.
 fn go_back(data: &Path, current: Current) -> Option<String> {
-    let reads_state = |mut command: Command| {
-        let status =
-            command.arg("--check-state").stdin(Stdio::null()).stdout(Stdio::null()).status();
-        status.is_ok_and(|status| status.success())
-    };
     if let Some(image) = current.previous.filter(|image| reads_state(command(data, image))) {
         let earlier =
             Current { image: image.clone(), installed: current.installed, previous: None };
@@ -141,9 +187,8 @@ fn go_back(data: &Path, current: Current) -> Option<String> {
             return Some(image);
         }
     }
-    let mut installed = Command::new("/proc/self/exe");
-    installed.args(env::args_os().skip(1));
-    if reads_state(installed) {
+    let original = installed::original_of(data, Path::new(OWN));
+    if reads_state(with_arguments(original.as_deref().unwrap_or(Path::new(OWN)))) {
         probation::give_up(data, &current.image);
         return None;
     }

@@ -65,6 +65,8 @@ pub(super) async fn maintain(
             Err(_) => sleep(CHECK_EVERY).await,
         }
     };
+    let folder = data.clone();
+    drop(tokio::task::spawn_blocking(move || programs::replace_installed(&folder)));
     let jobs = async {
         let mut started = String::new();
         loop {

@@ -32,11 +32,8 @@ const OF_USER_DATA: [&str; 5] = [
     "/etc/systemd/system/muster-restic.service",
     "/etc/muster/first-boot.sh",
 ];
-const PROGRAM: &str = "/usr/local/bin/muster";
+const PROGRAM: &str = agent::machine::INSTALLED_PROGRAM;
 pub(super) const DATA: &str = "/var/lib/muster-agent";
-/// Signs of a control node on this machine, which needs the program too.
-const NODE: [&str; 2] =
-    ["/etc/systemd/system/muster-node.service", "/var/lib/muster/identity/node.json"];
 
 /// Flags of `muster agent uninstall`.
 #[derive(Debug, clap::Args)]
@@ -79,7 +76,7 @@ pub(super) fn run(arguments: &Arguments, global: &GlobalFlags) -> Result<()> {
     SETTINGS.into_iter().chain(OF_USER_DATA).chain([JOBS_UNIT, LINK, UNIT]).try_for_each(remove)?;
     // It stays if it has other files.
     drop(fs::remove_dir("/etc/muster"));
-    if NODE.iter().any(|sign| Path::new(sign).exists()) {
+    if agent::machine::has_control_node() {
         kept.push((PROGRAM, "this machine has a control node".to_owned()));
     } else {
         remove(PROGRAM)?;
