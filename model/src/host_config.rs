@@ -9,6 +9,7 @@ mod due;
 mod fill;
 mod obstacle;
 mod steps;
+mod vital;
 
 pub use due::DueHosts;
 pub use fill::ConfigPart;

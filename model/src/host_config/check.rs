@@ -1,6 +1,6 @@
 //! The rules for the fields of a configuration.
 
-use super::{ConfigContent, ConfigFile, HostConfig, fill::Piece};
+use super::{ConfigContent, ConfigFile, HostConfig, fill::Piece, vital::is_vital};
 use crate::{
     Grant, HostAction, Name, Operation, Rejection,
     catalog::volume::is_plain,
@@ -87,6 +87,11 @@ impl ConfigContent {
             ("is no plain path", "write up to 256 bytes from / on, without .. and placeholders")
         } else if RESERVED.into_iter().any(is_below) || path.starts_with("/var/lib/muster") {
             ("belongs to the running system or to muster", "use settings, or another file in /etc")
+        } else if is_vital(path) {
+            (
+                "could keep the machine or its agent from starting, and then nothing would revert it",
+                "use another file in /etc or /usr/local, or change it in the system's image or packages",
+            )
         } else if self.files.keys().any(|other| other != path && is_below(other)) {
             ("lies below another file", "remove one of the two")
         } else if file.mode.is_some_and(|mode| mode > 0o777) {
@@ -171,6 +176,7 @@ mod tests {
             (r#"{"files":{"/etc/../proc/a":{}}}"#, "plain"),
             (r#"{"files":{"/etc/muster/agent.toml":{}}}"#, "muster"),
             (r#"{"files":{"/var/lib/muster-agent/a":{}}}"#, "muster"),
+            (r#"{"files":{"/etc/fstab":{}}}"#, "nothing would revert it"),
             (r#"{"files":{"/etc/a":{},"/etc/a/b":{}}}"#, "below"),
             (r#"{"files":{"/etc/a":{"mode":2541}}}"#, "mode"),
             (r#"{"files":{"/etc/a":{"owner":"a:"}}}"#, "owner"),
