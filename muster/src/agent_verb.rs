@@ -229,13 +229,7 @@ fn run_agent(run: RunArguments, global: &cli::GlobalFlags) -> Result<()> {
     panics::exit_on_panic();
     let (file, flags) = (run.config.clone(), flags(&run)?);
     let sources = managed::LocalSources { file, env: variables().collect(), flags };
-    let settings = sources.load(&[]).inspect_err(|_| {
-        let is_start = !run.print_config && !run.check_state;
-        if is_start && agent::machine::upgrade_reads_settings(&run.data) {
-            let boot_id_file = agent::MachineConfig::default().boot_id_file;
-            agent::machine::switch_program(&run.data, &boot_id_file);
-        }
-    })?;
+    let settings = sources.load_or_switch(&run.data, !run.print_config && !run.check_state)?;
     if run.print_config {
         // The install script checks its token this way, before it replaces that of a running agent.
         if run.host.is_some() {

@@ -120,7 +120,7 @@ mod tests {
         let original = mark_of(data, &place);
         let upgrade = |place: &Path, text: &str| {
             fs::write(&source, text).unwrap();
-            replace(data, (place, original), (&source, text)).unwrap();
+            replace(data, (place, original), (source.as_path(), text)).unwrap();
             fs::read_to_string(place).unwrap()
         };
         std::os::unix::fs::symlink(&place, data.join("link")).unwrap();

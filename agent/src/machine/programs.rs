@@ -8,7 +8,10 @@ use super::{
     journal::{self, OperationJournal, OperationResult},
     probation,
 };
-use crate::{config::AgentConfig, host_files::load};
+use crate::{
+    config::AgentConfig,
+    host_files::{blocking, load},
+};
 use identity::CertificateBundle;
 use model::Digest;
 use nix::{
@@ -83,13 +86,14 @@ fn own_mark(data: &Path) -> (u64, i64) {
 }
 
 /// Puts this program in the place of the install line's, if it came from an upgrade that has passed its trial.
-pub(super) fn replace_installed(data: &Path) {
-    let Some(current) = current(data) else { return };
+pub(super) async fn replace_installed(data: PathBuf) {
+    let Some(current) = current(&data) else { return };
     if running().as_ref() != Some(&current.image) || installed::has_control_node() {
         return;
     }
     let place = (Path::new(INSTALLED_PROGRAM), current.installed);
-    if let Err(error) = installed::replace(data, place, (Path::new(OWN), &current.image)) {
+    let work = move || installed::replace(&data, place, (Path::new(OWN), current.image.as_str()));
+    if let Err(error) = blocking(work).await {
         tracing::warn!(%error, "could not replace {INSTALLED_PROGRAM} with the upgraded program");
     }
 }

@@ -65,8 +65,6 @@ pub(super) async fn maintain(
             Err(_) => sleep(CHECK_EVERY).await,
         }
     };
-    let folder = data.clone();
-    drop(tokio::task::spawn_blocking(move || programs::replace_installed(&folder)));
     let jobs = async {
         let mut started = String::new();
         loop {
@@ -77,6 +75,7 @@ pub(super) async fn maintain(
         }
     };
     let agent = async {
+        programs::replace_installed(data.clone()).await;
         // The problem lasts until the restart, like the filter.
         while let Err(error) = renew_agent_unit(&service, &file, &mut situation).await {
             let remedy = format!(

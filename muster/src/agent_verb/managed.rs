@@ -39,6 +39,19 @@ impl LocalSources {
         AgentSettings::load(self.file.as_deref(), self.env.clone(), flags)
     }
 
+    /// Loads the local settings. A start becomes the upgraded program if only that one accepts them.
+    pub(super) fn load_or_switch(
+        &self,
+        data: &Path,
+        is_start: bool,
+    ) -> Result<AgentSettings, ConfigError> {
+        self.load(&[]).inspect_err(|_| {
+            if is_start && agent::machine::upgrade_reads_settings(data) {
+                agent::machine::switch_program(data, &agent::MachineConfig::default().boot_id_file);
+            }
+        })
+    }
+
     /// Fails only because of the local settings.
     pub(super) fn layered(&self, managed: &ManagedSettings) -> Result<Layered, ConfigError> {
         let mut layered = Layered { settings: self.load(&[])?, ..Layered::default() };
