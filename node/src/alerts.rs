@@ -5,7 +5,7 @@
 //! (alerts for people), `heartbeat`.
 
 mod deliver;
-mod evaluate;
+pub(crate) mod evaluate;
 mod heartbeat;
 mod incidents;
 mod last_lines;

@@ -77,7 +77,7 @@ impl<'a> Survey<'a> {
 
 /// The owner's memory of one tenant. Losing it delays announcements by up to `for`, and resolutions by the clear time.
 #[derive(Debug, Default)]
-pub(super) struct Evaluator {
+pub(crate) struct Evaluator {
     at: Option<Timestamp>,
     /// By the uids of notifiers, and by keys.
     watches: BTreeMap<Uid, BTreeMap<String, Watch>>,
@@ -85,7 +85,7 @@ pub(super) struct Evaluator {
 
 impl Evaluator {
     /// Returns at most one command for each notifier, and none while nothing changes.
-    pub(super) fn evaluate(
+    pub(crate) fn evaluate(
         &mut self,
         view: FleetView<'_>,
         config: &AlertsConfig,

@@ -76,7 +76,7 @@ impl TestNode {
         Self::start_in(next, folder).await
     }
 
-    async fn start_in(context: NodeContext, folder: tempfile::TempDir) -> Self {
+    pub(crate) async fn start_in(context: NodeContext, folder: tempfile::TempDir) -> Self {
         let raft_group = Arc::new(SingleNodeGroup(context.ledger.clone()));
         let bundle = bundle(&context, Principal::Node { id: 1 });
         let parts = NodeParts::start(context.clone(), raft_group.clone());

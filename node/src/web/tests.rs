@@ -11,6 +11,7 @@ mod public_url;
 mod rest;
 mod sign_on;
 mod spans;
+mod twins;
 
 use super::*;
 use crate::tests::node::TestNode;
