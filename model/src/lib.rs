@@ -195,6 +195,7 @@ pub use source::{
 pub use state::hash::HASH_FORMAT;
 pub use state::index::in_contact;
 pub use state::loader::StateLoader;
+pub use state::narrow::NarrowedState;
 pub use state::read::Order;
 #[cfg(feature = "planted-bugs")]
 pub use state::row_count::RowCount;

@@ -9,6 +9,7 @@ pub(crate) mod hash;
 pub(crate) mod history;
 pub(crate) mod index;
 pub(crate) mod loader;
+pub(crate) mod narrow;
 pub(crate) mod read;
 mod rewind;
 pub(crate) mod row_count;

@@ -176,6 +176,10 @@ impl Pins {
         })
     }
 
+    pub(crate) fn specs_mut(&mut self) -> impl Iterator<Item = &mut DeploymentSpec> {
+        self.specs.iter_mut().map(|pinned| &mut pinned.spec)
+    }
+
     /// The number of different versions and settings, if `cluster` had `spec`.
     pub(crate) fn versions_with(&self, cluster: &Name, spec: &DeploymentSpec) -> usize {
         let mut different = vec![spec];

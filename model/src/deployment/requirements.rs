@@ -155,8 +155,13 @@ impl State {
     /// count as running.
     fn provider_runs(&self, key: &JobKey, provider: &Name, newest: bool) -> bool {
         let JobKey { tenant, cluster, .. } = key;
-        let Some(row) = self.deployment(tenant, provider) else { return false };
-        let Some(part) = self.target(tenant, row, cluster) else { return false };
+        // A reader who may not see the provider is not told to wait for it.
+        let is_hidden = || {
+            let both = self.narrowed_to().zip(self.cluster(tenant, cluster));
+            both.is_some_and(|(limits, here)| !limits.permits(here, provider))
+        };
+        let Some(row) = self.deployment(tenant, provider) else { return is_hidden() };
+        let Some(part) = self.target(tenant, row, cluster) else { return is_hidden() };
         let revision = row.revision_on(part);
         let mut workloads = self.workloads_of(tenant, provider, revision);
         (!newest || revision == row.workload_revision)

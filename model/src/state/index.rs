@@ -89,6 +89,8 @@ pub(crate) struct Index {
     pub(crate) tasks: Arc<crate::task::index::TaskIndex>,
     pub(crate) hosts: Arc<crate::infrastructure::HostIndex>,
     pub(crate) objects: Arc<crate::object::references::ObjectIndex>,
+    /// Set in a narrowed state, where an absent row may be a hidden one.
+    pub(crate) limits: Option<Arc<crate::RoleLimits>>,
 }
 
 /// Whether orders reach a host: it is connected, and its agent is not outdated.

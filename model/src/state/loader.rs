@@ -215,7 +215,7 @@ impl State {
     }
 
     /// Drops the notes about written rows.
-    fn forget_changes(&mut self) {
+    pub(super) fn forget_changes(&mut self) {
         self.dirty = Default::default();
         self.tenants.forget_touched();
         self.hosts.forget_touched();
@@ -247,7 +247,7 @@ impl State {
         self.backups.forget_touched();
     }
 
-    fn put_row(&mut self, key: Key, row: Row) {
+    pub(super) fn put_row(&mut self, key: Key, row: Row) {
         match (key, row) {
             (Key::Tenant(at), Row::Tenant(row)) => self.tenants.put_arc(at, row),
             (Key::Host(a, b), Row::Host(row)) => {

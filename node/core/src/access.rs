@@ -13,6 +13,7 @@
 
 mod layer;
 mod limited;
+mod narrowed;
 mod rules;
 pub mod span;
 mod stream_auth;

@@ -59,6 +59,8 @@ pub struct NodeContext {
     pub usage: crate::usage::UsageStore,
     /// The health of clusters at the last view.
     pub health: crate::health::KeptHealth,
+    /// The states that limited callers read.
+    pub narrowed: crate::narrowed_views::NarrowedViews,
     /// Cancelled when the node stops. Long-running tasks and streams then end.
     pub stop: CancellationToken,
     /// When the node started.
@@ -74,7 +76,8 @@ pub struct NodeContext {
 }
 
 model::thread_safe!(NodeContext: ledger clock entropy node_id cluster_id folders config last_seen
-    audit peers authority actor_statuses usage health stop started_at web backups vitals turns);
+    audit peers authority actor_statuses usage health narrowed stop started_at web backups vitals
+    turns);
 
 impl NodeContext {
     /// A supervised loop that ends when the node stops.

@@ -26,6 +26,7 @@ pub mod journal;
 pub mod last_seen;
 pub mod limits;
 pub mod memory;
+pub mod narrowed_views;
 pub mod page;
 pub mod past;
 pub mod peers;

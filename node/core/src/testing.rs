@@ -55,6 +55,7 @@ pub fn context(config: Config, state: State, clock: Arc<dyn Clock>, folder: &Pat
         peers: Peers::none(),
         actor_statuses: Default::default(),
         health: Default::default(),
+        narrowed: Default::default(),
         usage: Default::default(),
         audit: Default::default(),
         stop: Default::default(),

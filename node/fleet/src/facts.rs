@@ -36,7 +36,8 @@ impl FleetFacts {
     /// Brings the health that a node keeps up to a view of its present state.
     pub fn kept(context: &NodeContext, view: FleetView<'_>) -> Self {
         let (FleetView { state, tenant, now, .. }, revision) = (view, view.state.globals.revision);
-        let known = context.health.get(tenant).filter(|known| {
+        let kept = context.health_of(state, tenant);
+        let known = kept.get(tenant).filter(|known| {
             let behind = revision.0.checked_sub(known.revision.0);
             known.now <= now
                 && behind.is_some_and(|behind| {
@@ -48,16 +49,13 @@ impl FleetFacts {
             Some(Self::new(known.clusters).updated(view, &changed))
         });
         let facts = updated.unwrap_or_else(|| Self::of(view));
-        context.health.keep(
-            state,
-            tenant,
-            TenantHealth { revision, now, clusters: facts.clusters.clone() },
-        );
+        kept.keep(state, tenant, TenantHealth { revision, now, clusters: facts.clusters.clone() });
         facts
     }
 
     /// These facts of an earlier view, after the rows of some clusters have changed.
-    pub(crate) fn updated(self, view: FleetView<'_>, changed: &BTreeSet<Name>) -> Self {
+    #[must_use]
+    pub fn updated(self, view: FleetView<'_>, changed: &BTreeSet<Name>) -> Self {
         let due = changed.len() + self.clusters.iter().filter(|own| own.is_volatile()).count();
         if due == 0 {
             return self;
@@ -75,7 +73,7 @@ impl FleetFacts {
     }
 
     /// Reads the rows of each deployment in their order.
-    pub(crate) fn of(view: FleetView<'_>) -> Self {
+    pub fn of(view: FleetView<'_>) -> Self {
         let (FleetView { state, tenant, now, .. }, view) =
             (view, FleetView { facts: None, ..view });
         let mut all = Vec::from_iter(view.clusters().map(|cluster| by_hosts(view, cluster)));

@@ -56,9 +56,13 @@ impl<'a> FleetView<'a> {
         let (cells, waves) = (self.cells_by_wave(row), row.update_waves());
         let (last, clusters) =
             (cells.keys().next_back(), cells.values().map(Vec::len).sum::<usize>());
+        // A reader who sees only some clusters does not learn of the strategy's waves.
+        let limits = self.state.narrowed_to();
+        let is_partial = limits.is_some_and(|limits| !limits.permits_deployment(&row.meta.name));
         let wave = |(number, members): (&u32, &Vec<Health>)| {
             let own = (*number as usize).checked_sub(1).and_then(|index| waves.get(index));
             let name = match own.map(|wave| &wave.clusters) {
+                Some(_) if is_partial => super::counted(members.len(), "cluster"),
                 Some(WaveClusters::Count(count)) if *number == 1 => {
                     super::counted(*count as usize, "cluster")
                 }

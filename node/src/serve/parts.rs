@@ -82,6 +82,7 @@ pub(super) fn node_context<F: Network, H: KvFactory>(
         authority: node_identity.authority.clone(),
         actor_statuses,
         health: Default::default(),
+        narrowed: Default::default(),
         usage: Default::default(),
         audit: Default::default(),
         stop: CancellationToken::new(),

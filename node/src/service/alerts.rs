@@ -61,9 +61,12 @@ impl Service for Alerts {
         let call = self.0.context.granted_in_tenant(request).await?;
         let asked = call.request.clone();
         let control = self.0.context.control_problems_for(&call.caller);
-        let listed = self.1.look(&call.request.tenant, call.deadline, move |view, _| {
-            list(FleetView { control: control.as_ref(), ..view }, &asked)
-        });
+        let listed = self.1.look_within(
+            &call.request.tenant,
+            self.0.context.limits_of(&call),
+            call.deadline,
+            move |view, _| list(FleetView { control: control.as_ref(), ..view }, &asked),
+        );
         listed.await.map(Response::new)
     }
 
@@ -79,9 +82,12 @@ impl Service for Alerts {
         let mut asked = call.request.clone();
         if asked.present || !asked.incident.is_empty() {
             let control = context.control_problems_for(&call.caller);
-            let completed = self.1.look(&call.request.tenant, call.deadline, move |view, _| {
-                with_cases(FleetView { control: control.as_ref(), ..view }, asked)
-            });
+            let completed = self.1.look_within(
+                &call.request.tenant,
+                self.0.context.limits_of(&call),
+                call.deadline,
+                move |view, _| with_cases(FleetView { control: control.as_ref(), ..view }, asked),
+            );
             asked = Box::pin(completed).await?;
         }
         let (state, now) = context.fork();

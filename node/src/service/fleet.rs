@@ -14,7 +14,7 @@ use api::{
 };
 use consensus::Ledger;
 use futures::stream;
-use model::{Key, Name, Rejection};
+use model::{Key, Name, Rejection, Role, RoleLimits};
 use node_core::{
     NodeContext,
     access::AuthorizedCall,
@@ -77,17 +77,22 @@ impl Fleet {
         })))
     }
 
-    /// Runs `work` on the present state of a tenant, on another thread.
-    pub(super) async fn look<T: Send + 'static>(
+    /// Runs `work` on another thread, on the present rows of a tenant that the limits of a caller permit.
+    pub(super) async fn look_within<T: Send + 'static>(
         &self,
         tenant: &str,
+        limits: Option<RoleLimits>,
         deadline: Instant,
         work: impl FnOnce(FleetView<'_>, &Schema) -> Result<T, Rejection> + Send + 'static,
     ) -> Result<T, Status> {
-        self.look_until(tenant, None, deadline, work).await
+        self.context.linearize(deadline).await?;
+        let tenant =
+            self.context.ledger.read(|state| tenant_of(state, tenant)).map_err(rejected)?;
+        self.compute(tenant, limits, deadline, work).await
     }
 
-    /// [`Self::look`] for work that reads the journal up to a moment. One that this node has passed needs no leader.
+    /// The same without limits, for work that reads the journal up to a moment. One that this node has passed needs no
+    /// leader.
     pub(super) async fn look_until<T: Send + 'static>(
         &self,
         tenant: &str,
@@ -106,22 +111,23 @@ impl Fleet {
         }
         let tenant =
             self.context.ledger.read(|state| tenant_of(state, tenant)).map_err(rejected)?;
-        self.compute(tenant, deadline, work).await
+        self.compute(tenant, None, deadline, work).await
     }
 
     /// Runs `work` in a turn of the tenant, on a fork from the beginning of that turn.
     async fn compute<T: Send + 'static>(
         &self,
         tenant: Name,
+        limits: Option<RoleLimits>,
         deadline: Instant,
         work: impl FnOnce(FleetView<'_>, &Schema) -> Result<T, Rejection> + Send + 'static,
     ) -> Result<T, Status> {
         let turn =
             self.context.turns.views.wait(&QuotaOwner::Tenant(tenant.clone()), 1, deadline).await?;
-        let ((state, now), schema) = (self.context.fork(), self.schema.clone());
-        let context = self.context.clone();
+        let (context, schema) = (self.context.clone(), self.schema.clone());
         aside(move || {
             let _turn = turn;
+            let (state, now) = context.fork_within(&tenant, limits.as_ref());
             let schema = schema
                 .get_or_init(|| Schema::load().ok())
                 .as_ref()
@@ -136,10 +142,11 @@ impl Fleet {
         .await?
     }
 
-    /// The part of a summary that is the same for all viewers. It has every write that was acknowledged before the call.
-    /// A watch has `seen` a revision, and takes any later one.
+    /// The part of a summary that is the same for all viewers with the limits of `reader`. It has every write that was
+    /// acknowledged before the call. A watch has `seen` a revision, and takes any later one.
     async fn shared_summary(
         &self,
+        reader: &model::Caller,
         v1::FleetSummaryRequest { tenant, group_by }: v1::FleetSummaryRequest,
         seen: Option<u64>,
         deadline: Instant,
@@ -150,16 +157,19 @@ impl Fleet {
             (tenant_of(state, &tenant), state.globals.revision.0, now)
         });
         let tenant = tenant.map_err(rejected)?;
+        let limits =
+            self.context.ledger.read(|state| state.limits_of(reader, &tenant, Role::Viewer));
         let revision = seen.map_or(newest, |seen| newest.min(seen + 1));
         let need = SummaryNeed { group_by, revision, now };
-        let locked = timeout_at(deadline, self.summaries.of(&tenant, now).lock_owned()).await;
+        let summaries = self.summaries.of(&tenant, limits.clone(), now);
+        let locked = timeout_at(deadline, summaries.lock_owned()).await;
         let mut shared = locked.map_err(|_| api::status::overloaded())?;
         if let Some(summary) = shared.find(&need) {
             return Ok(summary);
         }
         // The work continues if its caller leaves, and its result serves the others.
         let context = self.context.clone();
-        let computed = self.compute(tenant, deadline, move |view, _| {
+        let computed = self.compute(tenant, limits, deadline, move |view, _| {
             let facts = FleetFacts::kept(&context, view);
             let summary =
                 FleetView { facts: Some(&facts), ..view }.summary(need.group_by.as_deref());
@@ -184,7 +194,7 @@ impl Fleet {
                 "write a key such as region",
             )));
         }
-        let mut summary = Box::pin(self.shared_summary(asked, seen, deadline)).await?;
+        let mut summary = Box::pin(self.shared_summary(reader, asked, seen, deadline)).await?;
         Box::pin(crate::sign_on::problems::add_to_summary(&self.sign_on, reader, &mut summary))
             .await;
         crate::vitals::add_to_summary(&self.context, reader, &mut summary);
@@ -194,15 +204,15 @@ impl Fleet {
     /// Runs `work` with the key of a resource.
     async fn look_at<T: Send + 'static>(
         &self,
-        request: Request<v1::FleetResourceRequest>,
+        call: AuthorizedCall<v1::FleetResourceRequest>,
         work: fn(FleetView<'_>, &Schema, &Key) -> Option<T>,
     ) -> Result<Response<T>, Status> {
-        let call = self.context.granted_in_tenant(request).await?;
         let key = api::resource::parse("resource", &call.request.resource).map_err(rejected)?;
         let tenant = api::resource::tenant(&call.request.resource)
             .map(|name| name.to_string())
             .unwrap_or_default();
-        let found = self.look(&tenant, call.deadline, move |view, schema| {
+        let limits = self.context.limits_of(&call);
+        let found = self.look_within(&tenant, limits, call.deadline, move |view, schema| {
             work(view, schema, &key).ok_or_else(|| unknown(&key))
         });
         found.await.map(Response::new)
@@ -217,7 +227,7 @@ impl Service for Fleet {
         &self,
         request: Request<v1::FleetSummaryRequest>,
     ) -> Result<Response<v1::FleetSummary>, Status> {
-        let call = self.context.granted_in_tenant(request).await?;
+        let call = self.context.granted_within_limits(request).await?;
         self.summary(&call.caller, call.request, None, call.deadline).await.map(Response::new)
     }
 
@@ -225,7 +235,7 @@ impl Service for Fleet {
         &self,
         request: Request<v1::FleetSummaryRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let call = self.context.granted_in_tenant(request).await?;
+        let call = self.context.granted_within_limits(request).await?;
         let first = self.summary(&call.caller, call.request.clone(), None, call.deadline).await?;
         let reader = call.caller.clone();
         let (fleet, asked, revision) = (self.clone(), call.request.clone(), first.revision);
@@ -263,13 +273,15 @@ impl Service for Fleet {
         &self,
         request: Request<v1::ListFleetRequest>,
     ) -> Result<Response<v1::ListFleetResponse>, Status> {
-        let call = self.context.granted_in_tenant(request).await?;
-        let asked = call.request.clone();
+        let call = self.context.granted_within_limits(request).await?;
+        let (asked, limits) = (call.request.clone(), self.context.limits_of(&call));
         if asked.with_usage || UsageOrder::parse(&asked.order_by).is_some() {
-            return Box::pin(self.list_with_usage(asked, call.deadline)).await.map(Response::new);
+            return Box::pin(self.list_with_usage(asked, limits, call.deadline))
+                .await
+                .map(Response::new);
         }
         let context = self.context.clone();
-        let list = self.look(&call.request.tenant, call.deadline, move |view, _| {
+        let list = self.look_within(&call.request.tenant, limits, call.deadline, move |view, _| {
             let has_health = matches!(asked.kind.as_str(), "clusters" | "deployments");
             let facts = has_health.then(|| FleetFacts::kept(&context, view));
             FleetView { facts: facts.as_ref(), ..view }.list(&asked)
@@ -281,18 +293,20 @@ impl Service for Fleet {
         &self,
         request: Request<v1::ListFleetRequest>,
     ) -> Result<Response<v1::LabelCounts>, Status> {
-        let call = self.context.granted_in_tenant(request).await?;
-        let asked = call.request.clone();
-        self.look(&call.request.tenant, call.deadline, move |view, _| view.label_counts(&asked))
-            .await
-            .map(Response::new)
+        let call = self.context.granted_within_limits(request).await?;
+        let (asked, limits) = (call.request.clone(), self.context.limits_of(&call));
+        self.look_within(&call.request.tenant, limits, call.deadline, move |view, _| {
+            view.label_counts(&asked)
+        })
+        .await
+        .map(Response::new)
     }
 
     async fn parse_selector(
         &self,
         request: Request<v1::ParseSelectorRequest>,
     ) -> Result<Response<v1::ParsedSelector>, Status> {
-        let call = self.context.granted_in_tenant(request).await?;
+        let call = self.context.granted_within_limits(request).await?;
         let text = &call.request.selector;
         let labels = if call.request.for_targets {
             api::selector::target_labels(text)
@@ -307,7 +321,8 @@ impl Service for Fleet {
         &self,
         request: Request<v1::FleetResourceRequest>,
     ) -> Result<Response<v1::RolloutReport>, Status> {
-        self.look_at(request, |view, schema, key| match key {
+        let call = self.context.granted_within_limits(request).await?;
+        self.look_at(call, |view, schema, key| match key {
             Key::Deployment(tenant, name) => {
                 Some(view.rollout(schema, view.state.deployment(tenant, name)?))
             }
@@ -320,7 +335,8 @@ impl Service for Fleet {
         &self,
         request: Request<v1::FleetResourceRequest>,
     ) -> Result<Response<v1::ManifestFile>, Status> {
-        self.look_at(request, |view, schema, key| {
+        let call = self.context.granted_in_tenant(request).await?;
+        self.look_at(call, |view, schema, key| {
             Some(v1::ManifestFile {
                 name: api::resource::format(key)?,
                 text: manifest::history::yaml(schema, view.state, key)?,

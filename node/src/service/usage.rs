@@ -93,7 +93,7 @@ impl Usage {
         let (wanted, start) = (key.clone(), Timestamp(first.start));
         let sources = self
             .fleet
-            .look(&named, deadline, move |view, _| sources::of(view, &wanted, start))
+            .look_within(&named, None, deadline, move |view, _| sources::of(view, &wanted, start))
             .await?;
         // The agents compare their clocks with this time, so it is read last.
         let window = Window::of(asked, self.sessions.context().clock.now()).map_err(rejected)?;

@@ -293,6 +293,7 @@ impl ControlMachine {
             authority: common.authority.clone(),
             actor_statuses: actors.statuses().clone(),
             health: Default::default(),
+            narrowed: Default::default(),
             usage: Default::default(),
             audit: Default::default(),
             stop: stop.clone(),

@@ -97,7 +97,7 @@ impl State {
     }
 
     /// Indexes the workloads that a deployment changes on one cluster.
-    pub(super) fn override_part(&mut self, part: &DeploymentClusterKey) {
+    pub(crate) fn override_part(&mut self, part: &DeploymentClusterKey) {
         let (tenant, deployment, cluster) = part;
         let first = (tenant.clone(), deployment.clone(), cluster.clone(), Name::first());
         let old = self.index.overridden.range(first..).map(|(at, _)| at);

@@ -1,10 +1,11 @@
-//! The summaries that the viewers of a tenant share. They hold nothing that depends on a caller, and no state.
+//! The summaries that the viewers of a tenant share if their limits are equal. They hold nothing else that depends on
+//! a caller, and no state.
 //!
 //! A viewer takes the lock of its tenant, and computes a summary only if none there is fresh enough. The computation
 //! holds that lock, so all who arrive meanwhile need one more between them.
 
 use api::v1;
-use model::{Name, Timestamp};
+use model::{Name, RoleLimits, Timestamp};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex},
@@ -64,17 +65,22 @@ type TenantLock = Arc<tokio::sync::Mutex<TenantSummaries>>;
 
 /// The summaries of all tenants that have viewers.
 #[derive(Default)]
-pub(super) struct Summaries(Mutex<BTreeMap<Name, TenantLock>>);
+pub(super) struct Summaries(Mutex<BTreeMap<(Name, Option<RoleLimits>), TenantLock>>);
 
 impl Summaries {
-    /// Those of one tenant. Tenants without a caller and without a fresh summary are dropped.
-    pub(super) fn of(&self, tenant: &Name, now: Timestamp) -> TenantLock {
+    /// Those of one tenant within some limits. Others without a caller and without a fresh summary are dropped.
+    pub(super) fn of(
+        &self,
+        tenant: &Name,
+        limits: Option<RoleLimits>,
+        now: Timestamp,
+    ) -> TenantLock {
         let mut all = lock(&self.0);
         all.retain(|_, own| {
             Arc::strong_count(own) > 1
                 || own.try_lock().is_ok_and(|own| own.0.iter().any(|last| last.is_fresh(now)))
         });
-        all.entry(tenant.clone()).or_default().clone()
+        all.entry((tenant.clone(), limits)).or_default().clone()
     }
 }
 
@@ -88,12 +94,12 @@ mod tests {
         let (all, forked_at) = (Summaries::default(), Timestamp(5_000));
         let keep = |key: &str| {
             let summary = v1::FleetSummary { revision: 7, ..Default::default() };
-            let own = all.of(&name("acme"), forked_at);
+            let own = all.of(&name("acme"), None, forked_at);
             own.try_lock().unwrap().keep(Some(key.to_owned()), forked_at, summary);
         };
         let serves = |key: &str, revision: u64, after_ms: u64| {
             let (group_by, now) = (Some(key.to_owned()), forked_at.plus_ms(after_ms));
-            let own = all.of(&name("acme"), forked_at);
+            let own = all.of(&name("acme"), None, forked_at);
             own.try_lock().unwrap().find(&SummaryNeed { group_by, revision, now }).is_some()
         };
         keep("region");
@@ -101,7 +107,7 @@ mod tests {
         assert!(!serves("region", 8, 0) && !serves("region", 7, FRESH_MS) && !serves("size", 7, 0));
         (0..GROUPINGS_MAX).for_each(|number| keep(&format!("key{number}")));
         assert!(serves("key0", 7, 0) && !serves("region", 7, 0));
-        drop(all.of(&name("other"), forked_at.plus_ms(FRESH_MS)));
-        assert!(!all.0.lock().unwrap().contains_key(&name("acme")));
+        drop(all.of(&name("other"), None, forked_at.plus_ms(FRESH_MS)));
+        assert!(!all.0.lock().unwrap().contains_key(&(name("acme"), None)));
     }
 }

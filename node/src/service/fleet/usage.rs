@@ -12,10 +12,11 @@ impl Fleet {
     pub(super) async fn list_with_usage(
         &self,
         asked: v1::ListFleetRequest,
+        limits: Option<model::RoleLimits>,
         deadline: Instant,
     ) -> Result<v1::ListFleetResponse, Status> {
         let (context, first) = (&self.context, asked.clone());
-        let planned = self.look(&asked.tenant, deadline, move |view, _| {
+        let planned = self.look_within(&asked.tenant, limits, deadline, move |view, _| {
             let fork = Box::new(view.state.clone());
             Ok((fork, view.tenant.clone(), view.now, view.usage_request(&first)?))
         });

@@ -223,7 +223,9 @@ impl LogMerge {
         };
         let fleet = &self.logs.1;
         let mut all = fleet
-            .look(&tenant, fleet.context.longest(), move |view, _| view.worst_jobs(&jobs))
+            .look_within(&tenant, None, fleet.context.longest(), move |view, _| {
+                view.worst_jobs(&jobs)
+            })
             .await?;
         all.retain(|(key, _)| job.as_ref().is_none_or(|job| key.to_string() == *job));
         all.retain(|copy| before.is_empty() || before.contains_key(&name(copy)));
