@@ -257,6 +257,7 @@ mod tests {
                 "/muster.v1.Apply/ApplyManifests",
                 "/muster.v1.Callers/CreateLink",
                 "/muster.v1.Callers/Get",
+                "/muster.v1.Callers/GetPermissions",
                 "/muster.v1.Enrol/Enrol",
                 "/muster.v1.Enrol/GetAuthority",
                 "/muster.v1.Enrol/Renew",

@@ -99,6 +99,21 @@ pub(crate) fn labels_of(terms: &LabelExpression) -> Labels {
     pairs(terms).unwrap_or_else(|_| expression_labels(terms))
 }
 
+/// The text of a selector that has the form of [`target_labels`].
+///
+/// # Errors
+/// `FIELD` when it is malformed, or a pair would have another meaning in the text.
+pub fn target_text(labels: Labels) -> Result<String, Rejection> {
+    let terms = match targets(labels.clone())? {
+        Targets::Expression(terms) => terms,
+        Targets::Selector(pairs) => pairs.into(),
+        Targets::Clusters(_) | Targets::Required => labels.into(),
+    };
+    let text = terms.to_string();
+    let is_same = Selector::parse(&text)?.0 == terms;
+    if is_same { Ok(text) } else { Err(refuse("the selector has a malformed label".to_owned())) }
+}
+
 /// The form of an expression in the API.
 pub(crate) fn expression_labels(terms: &LabelExpression) -> Labels {
     Labels::from([(MATCH_KEY.to_owned(), terms.to_string())])

@@ -138,6 +138,9 @@ pub(crate) fn canonical(schema: &Schema, document: &v1::Document) -> Value {
     }
     // The schema of this build has all its messages.
     let mut json = unwrap(schema.write(&document).unwrap_or_default());
+    if kind == Kind::RoleBinding {
+        crate::role_limit::from_draft(&mut json);
+    }
     let parts: Vec<&str> = resource.split('/').collect();
     let mut name = parts.last();
     match kind {

@@ -78,6 +78,11 @@ impl<'a> Field<'a> {
         self.node().is_some()
     }
 
+    /// Whether its key is there, even without a value.
+    pub(crate) fn is_written(&self) -> bool {
+        self.node.is_some()
+    }
+
     pub(crate) fn is_object(&self) -> bool {
         self.node().is_some_and(|node| matches!(node.content, Content::Map(_)))
     }

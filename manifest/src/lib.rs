@@ -35,6 +35,7 @@ mod patch;
 mod path;
 mod read;
 mod recognise;
+mod role_limit;
 mod shape;
 pub mod sops;
 pub mod suggest;

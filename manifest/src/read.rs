@@ -102,7 +102,10 @@ pub(crate) fn draft(root: &Field<'_>, schema: &Schema, tenant: &str) -> v1::Docu
         field.peek("compose").must("is read only by Git sources", remedy);
         return v1::Document::default();
     }
-    let spec = read_message(&shape, &field);
+    let mut spec = read_message(&shape, &field);
+    if kind == Kind::RoleBinding && !root.has_problems() {
+        crate::role_limit::to_draft(&mut spec, &field);
+    }
     if root.has_problems() {
         return v1::Document::default();
     }

@@ -57,19 +57,28 @@ fn provider(words: &mut ScriptWords) -> ParseResult<Command> {
     Ok(Command::ApplyProvider { draft: crate::verbs::draft(name, words)?, spec: Box::new(spec) })
 }
 
+/// `[selector="KEY=VALUE,.."] [deployments="A,B"]`
+pub(crate) fn limit(words: &mut ScriptWords) -> ParseResult<model::BindingLimit> {
+    let parts = [words.take("selector"), words.take("deployments")];
+    if parts.iter().all(Option::is_none) {
+        return Ok(Default::default());
+    }
+    let [selector, names] = parts.map(Option::unwrap_or_default);
+    let pairs = selector.split(',').filter_map(|pair| pair.split_once('='));
+    let pairs: model::Labels =
+        pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let deployments = names.split_terminator(',').map(parse::name).collect::<ParseResult<_>>()?;
+    Ok(Some(Box::new(model::RoleLimit { selector: pairs.into(), deployments })).into())
+}
+
 /// `NAME SCOPE ROLE PROVIDER CLAIM=VALUE..`
 fn bind(words: &mut ScriptWords) -> ParseResult<Command> {
     let (name, scope, word) = (words.name()?, scope(words)?, words.next()?);
     let role = Role::ALL.into_iter().find(|role| role.as_str() == word).ok_or("no such role")?;
+    let limit = limit(words)?;
     let people = PeopleSelector { provider: words.name()?, claims: take(&mut words.pairs) };
-    let binding = PeopleBinding {
-        name,
-        scope,
-        role,
-        more_roles: Default::default(),
-        people,
-        limit: Default::default(),
-    };
+    let binding =
+        PeopleBinding { name, scope, role, more_roles: Default::default(), people, limit };
     Ok(Command::BindPeople(Box::new(binding)))
 }
 

@@ -187,7 +187,8 @@ fn line(key: &Key, row: &Row) -> String {
         Row::Job(row) => format!("{key}: {}", job(row)),
         Row::Binding(row) => {
             let roles: Vec<_> = row.roles().map(|role| format!("{role:?}")).collect();
-            format!("{key}: {}", roles.join(", "))
+            let limit = row.limit.as_deref().map(|limit| format!(" for {limit}"));
+            format!("{key}: {}{}", roles.join(", "), limit.unwrap_or_default())
         }
         Row::Token(row) => format!("{key}: {} uses left", row.uses_left),
         Row::Provider(row) => {

@@ -164,7 +164,7 @@ fn person(words: &mut ScriptWords) -> ParseResult<Command> {
             operator: words.name()?,
             scope: scope(words)?,
             role: role(words.next()?),
-            limit: Default::default(),
+            limit: crate::people::limit(words)?,
             more_roles: words.rest().into_iter().map(role).collect::<Vec<_>>().into(),
         },
         "unbind" => Command::UnbindRole { operator: words.name()?, scope: scope(words)? },

@@ -2,6 +2,7 @@
 
 mod limit;
 
+pub(crate) use limit::check_limit;
 pub use limit::{BindingLimit, RoleLimit, RoleLimits};
 
 use crate::{
@@ -228,12 +229,6 @@ impl State {
         let rows = self.bindings.range((operator.clone(), Scope::Cluster)..);
         let named = rows.take_while(move |((bound, _), _)| bound == operator);
         named.map(|(_, binding)| binding).filter(|binding| binding.selector().is_none())
-    }
-
-    /// The roles of an operator that hold in `tenant`, or in the whole cluster if it is `None`.
-    pub fn roles_of(&self, operator: &Name, tenant: Option<&Name>) -> impl Iterator<Item = Role> {
-        let holds = move |binding: &&RoleBinding| binding.holds_in(tenant);
-        self.bindings_of(operator).filter(holds).flat_map(RoleBinding::roles)
     }
 }
 

@@ -135,6 +135,9 @@ impl Violations {
             let has_provider =
                 row.selector().is_none_or(|of| state.providers.contains(&of.provider));
             self.expect(held && has_provider, "orphan", format!("binding of {operator}"));
+            let roles = Vec::from_iter(row.roles());
+            let checked = crate::access::check_limit((scope, &roles), row.limit.as_deref(), None);
+            self.expect(checked.is_ok(), "role limit", format!("binding of {operator}"));
         }
         for (id, row) in state.tokens.iter() {
             let held = match &row.kind {

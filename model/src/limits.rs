@@ -267,6 +267,8 @@ pub const PROVIDER_SECRET_MAX_BYTES: usize = 32 << 10;
 pub const CLAIMS_MAX_BYTES: usize = 64 << 10;
 /// Most claims of one role binding.
 pub const BINDING_CLAIMS_MAX: usize = 16;
+/// Most deployments to which one role binding is limited.
+pub const BINDING_DEPLOYMENTS_MAX: usize = 100;
 /// Time after which an attempt of a task is stopped, unless the task says otherwise.
 pub const TASK_TIMEOUT_MS: u64 = 600_000;
 /// Longest timeout, deadline and delay of a task: 366 days.

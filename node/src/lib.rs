@@ -16,6 +16,7 @@ mod keys;
 mod last_lines;
 mod local_port;
 mod membership;
+mod permissions;
 mod process;
 mod recovery;
 mod routes;

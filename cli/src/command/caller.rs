@@ -31,8 +31,13 @@ pub(super) async fn whoami(session: &Session) -> Result<(), Failure> {
         "" => String::new(),
         provider => format!("Provider: {provider}\n"),
     };
+    let limits = if caller.limited_methods.is_empty() {
+        ""
+    } else {
+        "Limited:  to some clusters or deployments; see `muster role can`\n"
+    };
     session.printer.text(&format!(
-        "Operator: {}\n{provider}Roles:    {} ({scope})\nTenants:  {}\n",
+        "Operator: {}\n{provider}Roles:    {} ({scope})\n{limits}Tenants:  {}\n",
         caller.name,
         words(&json["roles"]),
         words(&json["tenants"])

@@ -5,6 +5,7 @@ use crate::{
     command::{Session, delete, get},
     failure::Failure,
     parse,
+    render::words,
     resource_kind::{ListFilter, ResourceKind},
 };
 use api::{rpc, v1};
@@ -17,6 +18,8 @@ pub enum Verb {
     #[command(after_help = "Examples:\n  \
         muster role bind ann operator --tenant acme\n  \
         muster role bind bob viewer --everywhere\n  \
+        muster role bind meyer support --tenant acme --selector franchise=meyer\n  \
+        muster role bind ci deployer --tenant acme --deployment shop\n  \
         muster role bind store-ops operator --tenant acme --provider company --claim groups=store-ops")]
     Bind(Roles),
     /// Add a role to those that an operator has in a tenant, or in all tenants
@@ -37,6 +40,14 @@ pub enum Verb {
     #[command(after_help = "Examples:\n  \
         muster role list")]
     List,
+    /// Show what somebody may do, and where
+    #[command(after_help = "Examples:\n  \
+        muster role can meyer")]
+    Can {
+        /// Name of an operator, of a binding by claims, or of a person who is signed in [default: you]
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        name: Option<String>,
+    },
 }
 
 /// Roles for an operator.
@@ -44,12 +55,18 @@ pub enum Verb {
 pub struct Roles {
     /// Name of the operator; with --provider, a name for the binding
     operator: String,
-    /// viewer, secrets, exec, tunnel, publisher, release-manager, operator or admin; one or more
+    /// viewer, support, deployer, secrets, exec, tunnel, publisher, release-manager, operator or admin; one or more
     #[arg(required = true, value_name = "ROLE")]
     roles: Vec<String>,
     /// Grant the role in all tenants and for the control nodes
     #[arg(long)]
     everywhere: bool,
+    /// Limit the roles to the clusters with these labels, such as franchise=meyer
+    #[arg(long, value_name = "SELECTOR", conflicts_with = "everywhere")]
+    selector: Option<String>,
+    /// Limit the roles to this deployment; repeat for more
+    #[arg(long = "deployment", value_name = "NAME", conflicts_with = "everywhere")]
+    deployments: Vec<String>,
     /// Give the roles to the people or CI jobs of this identity provider
     #[arg(long, value_name = "NAME", requires = "claims")]
     provider: Option<String>,
@@ -74,7 +91,7 @@ fn distinct(claims: Vec<(String, String)>) -> Result<BTreeMap<String, String>, F
 
 async fn give(
     session: &Session,
-    Roles { operator, roles, everywhere, provider, claims }: Roles,
+    Roles { operator, roles, everywhere, selector, deployments, provider, claims }: Roles,
     adds: bool,
 ) -> Result<(), Failure> {
     let resource = resource(session, &operator, everywhere).await?;
@@ -82,17 +99,23 @@ async fn give(
     let tenant = resource.strip_prefix("tenants/").and_then(|rest| rest.split('/').next());
     let place = tenant.map_or("everywhere".to_owned(), |tenant| format!("in tenant {tenant}"));
     let invalid = |remedy: String| Failure::usage("role is not valid".into(), &remedy).at("role");
-    let mut more = roles.iter().map(|role| manifest::role(role).map(Into::into).map_err(invalid));
-    let role_binding = Some(v1::RoleBindingDraft {
-        limited: None,
+    let all = roles.iter().map(|role| manifest::role(role).map(i32::from).map_err(invalid));
+    let mut all = all.collect::<Result<Vec<_>, _>>()?;
+    let mut draft = v1::RoleBindingDraft {
         resource: resource.clone(),
-        role: more.next().transpose()?.unwrap_or_default(),
-        more_roles: more.collect::<Result<_, _>>()?,
         provider,
         claims: distinct(claims)?,
-    });
+        ..Default::default()
+    };
+    // The node rejects an empty selector, as from a variable that is not set.
+    if selector.is_some() || !deployments.is_empty() {
+        draft.limited = Some(v1::LimitedRoles { roles: all, selector, deployments });
+    } else if !all.is_empty() {
+        draft.role = all.remove(0);
+        draft.more_roles = all;
+    }
     let request = v1::ApplyRoleBindingRequest {
-        role_binding,
+        role_binding: Some(draft),
         validate_only: session.dry_run,
         request_id: request_id()?,
     };
@@ -101,7 +124,51 @@ async fn give(
     } else {
         (session.client.change(rpc::role_bindings::Apply, request).await?, "bound as")
     };
+    let limited = match tenant {
+        Some(tenant) if !session.dry_run => limited_place(session, &operator, tenant).await,
+        _ => None,
+    };
+    let place = limited.unwrap_or(place);
     session.print_changed(&outcome, &format!("{done} {} {place}", roles.join(" and ")))
+}
+
+/// The place of a binding, if it is limited. The change is made, so a failure of this read is no error.
+async fn limited_place(session: &Session, name: &str, tenant: &str) -> Option<String> {
+    let request = v1::GetPermissionsRequest { tenant: tenant.to_owned(), name: name.to_owned() };
+    let answer = session.client.call(rpc::callers::GetPermissions, request).await.ok()?;
+    let found = answer.permissions.into_iter().find(|own| own.limit.is_some())?;
+    let noun = if found.cluster_count == 1 { "cluster" } else { "clusters" };
+    Some(format!("in {} (now {} {noun})", found.place, found.cluster_count))
+}
+
+async fn can(session: &Session, name: String) -> Result<(), Failure> {
+    let request = v1::GetPermissionsRequest { tenant: String::new(), name };
+    let answer = session.client.call(rpc::callers::GetPermissions, request).await?;
+    let json = session.client.json(&answer)?;
+    if session.printer.is_structured() {
+        return session.printer.document(&json);
+    }
+    let mut lines = Vec::new();
+    for (at, own) in answer.permissions.iter().enumerate() {
+        lines.push(format!("{}: {}", own.place, words(&json["permissions"][at]["roles"])));
+        if !own.people.is_empty() {
+            lines.push(format!("  For {}.", own.people));
+        }
+        lines.extend(own.allows.iter().map(|text| format!("  {text}")));
+        if !own.clusters.is_empty() {
+            let more = if own.cluster_count as usize > own.clusters.len() { ", ..." } else { "" };
+            lines.push(format!(
+                "  Clusters ({}): {}{more}",
+                own.cluster_count,
+                own.clusters.join(", ")
+            ));
+        }
+        lines.extend(own.notes.iter().map(|text| format!("  Note: {text}")));
+    }
+    if lines.is_empty() {
+        lines.push(format!("{} has no role", answer.name));
+    }
+    session.printer.text(&(lines.join("\n") + "\n"))
 }
 
 pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
@@ -112,6 +179,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let resource = resource(session, &operator, everywhere).await?;
             delete::remove_resource(session, ResourceKind::RoleBinding, &resource, false).await
         }
+        Verb::Can { name } => can(session, name.unwrap_or_default()).await,
         Verb::List => get::list(session, ResourceKind::RoleBinding, ListFilter::default()).await,
     }
 }

@@ -122,6 +122,13 @@ fn valid(message: &str, mut json: Value) -> Value {
             let paths = json["tmpfs"].as_object().into_iter().flat_map(|mounts| mounts.keys());
             json["tmpfs_options"] = paths.cloned().zip(["exec,mode=1777"]).collect();
         }
+        "RoleBindingDraft" if json["limited"].is_object() => {
+            let selector = if json["role"].is_null() { "ring!=pilot" } else { "ring=007" };
+            let roles = ["ROLE_VIEWER", "ROLE_SUPPORT"];
+            json["limited"] =
+                json!({ "roles": roles, "selector": selector, "deployments": ["007"] });
+            (json["role"], json["more_roles"]) = (Value::Null, Value::Null);
+        }
         "Network" if json["disabled"] == true => json = json!({ "disabled": true }),
         "Network" if json["host"] == true => json = json!({ "host": true }),
         "Reservations" if json == json!({}) => json["cpu_millis"] = 0.into(),
@@ -159,7 +166,7 @@ fn drafts(kind: Kind) -> BoxedStrategy<v1::Document> {
     };
     let is_complete = move |draft: &Value| match kind {
         Kind::Tenant => draft["display_name"].as_str().is_some_and(|name| !name.is_empty()),
-        Kind::RoleBinding => draft["role"].is_string(),
+        Kind::RoleBinding => draft["role"].is_string() || draft["limited"].is_object(),
         _ => !kind.has_spec() || draft["spec"].is_object(),
     };
     let document = move |mut draft: Value| {

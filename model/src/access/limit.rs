@@ -2,7 +2,10 @@
 //!
 //! A limited binding gives no role in its tenant as a whole, so only code that asks for limits can admit its holder.
 
-use crate::{Added, Caller, Cluster, LabelExpression, Name, Role, State};
+use crate::{
+    Added, Caller, Cluster, LabelExpression, Name, Rejection, Role, RoleBinding, Scope, State,
+    decide::check, limits::BINDING_DEPLOYMENTS_MAX, rejection::Code,
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt};
 
@@ -85,7 +88,58 @@ impl RoleLimits {
     }
 }
 
+/// Checks that the roles of a binding can have its limit, and that it does not lift the limit of the one `before`.
+pub(crate) fn check_limit(
+    (scope, roles): (&Scope, &[Role]),
+    limit: Option<&RoleLimit>,
+    before: Option<&RoleBinding>,
+) -> Result<(), Rejection> {
+    let refused = |field: &str, message: &str, remedy: &str| -> Result<(), Rejection> {
+        Err(Rejection { remedy: remedy.to_owned(), ..Code::RoleLimit.reject(message).at(field) })
+    };
+    let has_selector = limit.is_some_and(RoleLimit::has_selector);
+    let listed = limit.map_or(0, |limit| limit.deployments.len());
+    // A client that knows no limits must not widen a binding by writing it back.
+    if let (None, Some(present)) = (limit, before.and_then(|row| row.limit.as_deref())) {
+        let remedy = "state the limit too; to lift it, run `muster role unbind` first";
+        return refused("role", &format!("the binding is limited to {present}"), remedy);
+    }
+    if roles.contains(&Role::Deployer) && (has_selector || listed == 0) {
+        let remedy = "name its deployments, in a tenant and without a selector";
+        return refused("deployments", "the role deployer applies to whole deployments", remedy);
+    }
+    let Some(limit) = limit else { return Ok(()) };
+    if *scope == Scope::Cluster {
+        return refused("tenant", "a role that applies everywhere has no limit", "name a tenant");
+    }
+    let is_whole = |role: &&Role| {
+        !matches!(role, Role::Viewer | Role::Support | Role::Tunnel | Role::Deployer)
+    };
+    if let Some(role) = roles.iter().find(is_whole) {
+        let remedy =
+            "choose viewer, support, tunnel or deployer; for other roles, use a separate tenant";
+        return refused("role", &format!("the role {role} cannot be limited"), remedy);
+    }
+    if !has_selector && listed == 0 {
+        return refused("selector", "the limit is empty", "give a selector, or deployments");
+    }
+    if roles.contains(&Role::Tunnel) && listed > 0 {
+        let remedy = "limit it by a selector alone";
+        return refused("deployments", "the role tunnel applies to whole clusters", remedy);
+    }
+    if listed > BINDING_DEPLOYMENTS_MAX {
+        return Err(check::too_many("deployments", listed, BINDING_DEPLOYMENTS_MAX));
+    }
+    if has_selector { limit.selector.check("selector") } else { Ok(()) }
+}
+
 impl State {
+    /// Whether a caller has any role in a tenant, even a limited one. That makes it no stranger, but allows nothing.
+    pub fn has_role_in(&self, caller: &Caller, tenant: &Name) -> bool {
+        !self.roles_of_caller(caller, Some(tenant)).is_empty()
+            || self.bindings_of_caller(caller).iter().any(|row| row.limit_in(tenant).is_some())
+    }
+
     /// The limits within which a caller has `role` in `tenant`. `None` if it has the role in the whole tenant.
     pub fn limits_of(&self, caller: &Caller, tenant: &Name, role: Role) -> Option<RoleLimits> {
         if matches!(caller, Caller::System | Caller::Node(_))

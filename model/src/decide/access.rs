@@ -26,6 +26,7 @@ impl Decision<'_> {
         if let Some(row) = before.filter(|row| row.selector().is_some()) {
             return Err(other_kind_of_binding(row));
         }
+        crate::access::check_limit((scope, &roles), limit.as_deref(), before)?;
         if before.is_some_and(|row| row.roles().eq(roles.iter().copied()) && row.limit == *limit) {
             return done(binding_resource(operator, scope), false);
         }

@@ -159,6 +159,7 @@ impl Decision<'_> {
                 return done(binding_resource(name, scope), false);
             }
         }
+        crate::access::check_limit((scope, &roles), asked.limit.as_deref(), before)?;
         let created = before.is_none().then(|| self.next_uid());
         let binding = PeopleBinding { more_roles: roles.split_off(1).into(), ..asked.clone() };
         self.emit(PeopleEvent::Bound { binding, created }.into());

@@ -82,11 +82,9 @@ impl StateWriter<'_> {
         let is_stranger = match &self.context.caller {
             crate::Caller::Operator(name) => {
                 self.state.bindings_of(name).next().is_some()
-                    && self.state.roles_of(name, Some(tenant)).next().is_none()
+                    && !self.state.has_role_in(&self.context.caller, tenant)
             }
-            person @ crate::Caller::Person { .. } => {
-                self.state.roles_of_caller(person, Some(tenant)).is_empty()
-            }
+            person @ crate::Caller::Person { .. } => !self.state.has_role_in(person, tenant),
             crate::Caller::Agent { tenant: own, .. }
             | crate::Caller::Source { tenant: own, .. } => own != tenant,
             crate::Caller::System | crate::Caller::Node(_) => false,

@@ -141,6 +141,14 @@ impl GitSource {
                         '..', '\\', or a '-' or ':' at its start";
             return invalid("path", rule);
         }
+        if self.roles.contains(&Role::Deployer) {
+            let rejection =
+                Code::RoleLimit.reject("a source has no limit, which the role deployer needs");
+            return Err(Rejection {
+                remedy: "give it the role operator".to_owned(),
+                ..rejection.at("spec.roles")
+            });
+        }
         let is_repeated = |(position, role): (usize, &Role)| self.roles[..position].contains(role);
         if self.roles.iter().enumerate().any(is_repeated) {
             return Err(Code::Duplicate.reject("a role is named twice").at("spec.roles"));

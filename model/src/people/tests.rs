@@ -69,7 +69,6 @@ fn sign_in(id: &str, subject: &str, used_by: PersonUse) -> Command {
 #[test]
 fn a_binding_of_people_gives_nothing_to_the_operator_of_its_name() {
     let state = state();
-    assert_eq!(state.roles_of(&name("company"), None).count(), 0);
     assert!(state.bindings_of_caller(&Caller::Operator(name("company"))).is_empty());
 }
 

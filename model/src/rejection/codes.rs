@@ -106,6 +106,7 @@ codes! {
     LastAdmin, "LAST_ADMIN", FailedPrecondition, "make another operator admin first";
     UnknownIdentityProvider, "UNKNOWN_IDENTITY_PROVIDER", NotFound, "apply the identity provider first, or see `muster get providers`";
     Claims, "CLAIMS", InvalidArgument, "name the claims that people must have, such as groups: store-ops";
+    RoleLimit, "ROLE_LIMIT", InvalidArgument, "limit viewer, support, tunnel or deployer in a tenant; see docs/roles.md";
     NoBinding, "NO_BINDING", PermissionDenied, "ask an admin of the control plane for a role binding";
     SignInEnded, "SIGN_IN_ENDED", Unauthenticated, "sign in again with `muster login`, or in the console";
     LastNode, "LAST_NODE", FailedPrecondition, "add another control node first";

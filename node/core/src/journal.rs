@@ -127,7 +127,7 @@ impl JournalReader {
         match caller {
             Caller::Agent { tenant, .. } | Caller::Source { tenant, .. } => tenant != own,
             Caller::Operator(_) | Caller::Person { .. } => {
-                self.ledger.read(|state| state.roles_of_caller(caller, Some(own)).is_empty())
+                self.ledger.read(|state| !state.has_role_in(caller, own))
             }
             Caller::System | Caller::Node(_) => false,
         }

@@ -298,6 +298,7 @@ impl DryRun {
                 .chain(of_clusters)
                 .chain(of_charts)
                 .chain(commands().filter_map(|command| people::of_change(&self.before, command)))
+                .chain(crate::permissions::warnings(&self.after, &self.commands))
                 .chain(people::of_tokens([&self.before, &self.after], &self.commands))
                 .chain(
                     commands()

@@ -2,6 +2,7 @@
 
 use crate::{
     changes::people::of_tokens_ended_by,
+    permissions::warnings_ahead,
     service::{ResourceApi, WriteOptions, no_tenant, page_request},
 };
 use api::{
@@ -11,7 +12,9 @@ use api::{
     },
 };
 use consensus::Ledger;
-use model::{Command, Key, Rejection, Role, RoleBinding, Scope, State, rejection::Code};
+use model::{
+    BindingLimit, Command, Key, Rejection, Role, RoleBinding, Scope, State, rejection::Code,
+};
 use node_core::{consistency::ReadRequest, grpc_status, page::Page};
 use std::ops::Bound::{Excluded, Unbounded};
 use tonic::{Request, Response, Status};
@@ -74,13 +77,14 @@ impl Service for RoleBindings {
             command.as_ref().map_or(Vec::new(), |command| other_roles(state, command))
         });
         let of_tokens = of_tokens_ended_by(&self.0.context, &call.caller, command.as_ref().ok());
+        let of_limit = warnings_ahead(&self.0.context, &call.caller, command.as_ref().ok());
         let changed = self.0.changed(
             &call,
             command,
             WriteOptions { validate_only: *validate_only, request_id },
         );
         let mut outcome = changed.await?.into_inner();
-        outcome.warnings.extend(of_tokens);
+        outcome.warnings.extend(of_tokens.into_iter().chain(of_limit));
         if !removed.is_empty() {
             let roles = removed.iter().map(Role::to_string).collect::<Vec<_>>().join(" and ");
             let message = format!(
@@ -103,15 +107,21 @@ impl Service for RoleBindings {
         let v1::ApplyRoleBindingRequest { role_binding, validate_only, request_id } = &call.request;
         let command = draft::apply(role_binding.clone().map(Draft::RoleBinding));
         self.0.context.linearize(call.deadline).await?;
-        let command =
-            command.and_then(|command| self.0.context.ledger.read(|state| adding(state, command)));
+        let (since, command) = self.0.context.ledger.read(|state| {
+            (state.globals.revision, command.and_then(|command| adding(state, command)))
+        });
+        let of_limit = warnings_ahead(&self.0.context, &call.caller, command.as_ref().ok());
+        // It is rejected if the present roles change meanwhile.
+        let command = command.map(|command| Command::BatchSince { since, commands: vec![command] });
         let (outcome, _) = self
             .0
             .change(&call, command, WriteOptions { validate_only: *validate_only, request_id })
             .await?;
         let mut response = convert::outcome::apply_response(&outcome)
             .map_err(|rejection| grpc_status::of_decision(&rejection))?;
-        Ok(Response::new(response.outcomes.pop().unwrap_or_default()))
+        let mut outcome = response.outcomes.pop().unwrap_or_default();
+        outcome.warnings.extend(of_limit);
+        Ok(Response::new(outcome))
     }
 
     async fn delete(
@@ -142,13 +152,14 @@ fn other_roles(state: &State, command: &Command) -> Vec<Role> {
     present.roles().filter(|own| !named.iter().any(|role| role.includes(*own))).collect()
 }
 
-/// The command that keeps the present roles too. It is rejected if those change meanwhile.
+/// The command that keeps the present roles too, and their limit.
 fn adding(state: &State, mut command: Command) -> Result<Command, Rejection> {
     if let Some((present, named)) = replaced(state, &command) {
         let more: Vec<Role> = present.more_roles.iter().copied().chain(named).collect();
         match &mut command {
-            Command::BindRole { role, more_roles, .. } => {
-                (*role, more_roles.0) = (present.role, more)
+            Command::BindRole { role, more_roles, limit, .. } => {
+                keep_limit(present, limit)?;
+                (*role, more_roles.0) = (present.role, more);
             }
             // The present roles must not pass to other people.
             Command::BindPeople(asked)
@@ -161,11 +172,27 @@ fn adding(state: &State, mut command: Command) -> Result<Command, Rejection> {
                 return Err(Rejection { remedy, ..Code::Exists.reject(message).at("claims") });
             }
             Command::BindPeople(asked) => {
+                keep_limit(present, &mut asked.limit)?;
                 asked.role = present.role;
                 asked.more_roles.0 = more;
             }
             _ => {}
         }
     }
-    Ok(Command::BatchSince { since: state.globals.revision, commands: vec![command] })
+    Ok(command)
+}
+
+/// All roles of a binding share its limit, so another one would change the present roles too.
+fn keep_limit(present: &RoleBinding, asked: &mut BindingLimit) -> Result<(), Rejection> {
+    if asked.is_some() && *asked != present.limit {
+        let limit = present.limit.as_deref();
+        let limit =
+            limit.map_or_else(|| "has no limit".to_owned(), |own| format!("is limited to {own}"));
+        let rejection =
+            Code::RoleLimit.reject(format!("role binding {} {limit}", present.meta.name));
+        let remedy = "all its roles share one limit: replace it with `muster role bind`".to_owned();
+        return Err(Rejection { remedy, ..rejection.at("selector") });
+    }
+    asked.clone_from(&present.limit);
+    Ok(())
 }

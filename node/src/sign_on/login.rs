@@ -273,7 +273,11 @@ fn grant(
     let tenants: Vec<String> = context.ledger.read(|state| {
         let bindings: Vec<_> = state.bindings_matching(&sign_in.person).collect();
         let all = state.tenants.iter().map(|(name, _)| name);
-        let own = all.filter(|name| bindings.iter().any(|binding| binding.holds_in(Some(*name))));
+        let own = all.filter(|name| {
+            bindings
+                .iter()
+                .any(|binding| binding.holds_in(Some(*name)) || binding.limit_in(name).is_some())
+        });
         own.map(Name::to_string).collect()
     });
     let servers: Vec<String> = peers_of(context).into_iter().map(|peer| peer.client_addr).collect();

@@ -6,6 +6,8 @@
 #[macro_use]
 mod requests;
 
+mod bindings;
+
 mod moves;
 
 use crate::tests::node::TestNode;
@@ -38,7 +40,8 @@ struct TestCaller {
     tenant: Option<&'static str>,
 }
 
-const ROLES: [(Role, &str); 9] = [
+const ROLES: [(Role, &str); 10] = [
+    (Role::Support, "support"),
     (Role::Publisher, "publisher"),
     (Role::Viewer, "viewer"),
     (Role::Secrets, "secrets"),

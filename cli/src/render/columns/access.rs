@@ -1,7 +1,7 @@
 //! The columns of roles, tokens and identity providers.
 
 use super::{AGE, Column, NAME, column};
-use crate::render::{number, pairs, time_left, word};
+use crate::render::{number, pairs, time_left, word, words};
 use serde_json::Value;
 use std::iter;
 
@@ -18,6 +18,11 @@ pub(super) const ROLE: &[Column] = &[
     AGE,
     column("PROVIDER", |binding| word(&binding["provider"])),
     column("CLAIMS", |binding| pairs(&binding["claims"])),
+    column("SELECTOR", |binding| match binding["selector"][api::selector::MATCH_KEY].as_str() {
+        Some(text) => text.to_owned(),
+        None => pairs(&binding["selector"]),
+    }),
+    column("DEPLOYMENTS", |binding| words(&binding["deployments"])),
 ];
 pub(super) const TOKEN: &[Column] = &[
     NAME,

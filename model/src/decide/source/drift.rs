@@ -111,8 +111,8 @@ impl Decision<'_> {
         for ((tenant, source), written) in std::mem::take(&mut self.manual.written) {
             let (state, caller) = (&self.state, &self.context.caller);
             // A release that another tenant delivers is no manual change, and that tenant's people stay unnamed.
-            let is_stranger = !state.bindings_of_caller(caller).is_empty()
-                && state.roles_of_caller(caller, Some(&tenant)).is_empty();
+            let is_stranger =
+                !state.bindings_of_caller(caller).is_empty() && !state.has_role_in(caller, &tenant);
             let known = state.source_sync(&tenant, &source).filter(|_| !is_stranger);
             let Some(mut sync) = known.cloned() else { continue };
             let kept = sync.inventory.values().filter_map(|own| own.drift.as_ref());

@@ -80,7 +80,7 @@ pub fn denied_on(
     };
     let entry = stamped(context, entry, |state, tenant| match &caller {
         Some(Caller::Agent { tenant: own, .. }) => own == tenant,
-        Some(caller) => !state.roles_of_caller(caller, Some(tenant)).is_empty(),
+        Some(caller) => state.has_role_in(caller, tenant),
         None => false,
     });
     deny(&context.audit, entry);

@@ -196,7 +196,7 @@ fn completed(
         }
         (Command::BindRole { .. } | Command::BindPeople(_), Some(Row::Binding(old)))
         | (Command::UnbindRole { .. }, Some(Row::Binding(old))) => {
-            entry.with_all("previous", old.roles())
+            entry.with_all("previous", old.roles()).with_all("previous_limit", old.limit.iter())
         }
         (Command::ApplyObject { spec, .. }, _) if spec.kind() == ObjectKind::Secret => {
             let after = change.and_then(|change| change.after.as_ref());

@@ -45,9 +45,10 @@ fn described(row: &RoleBinding) -> String {
     let roles = Vec::from_iter(row.roles().map(model::Role::as_str)).join(" and ");
     let people = row.selector().map(|own| format!(", for people of {}", own.provider));
     let (name, people) = (&row.meta.name, people.unwrap_or_default());
+    let limit = row.limit.as_deref().map(|limit| format!(" for {limit}")).unwrap_or_default();
     match &row.scope {
         Scope::Cluster => format!("{name} ({roles}{people})"),
-        Scope::Tenant(tenant) => format!("{name} ({roles} in {tenant}{people})"),
+        Scope::Tenant(tenant) => format!("{name} ({roles} in {tenant}{limit}{people})"),
     }
 }
 

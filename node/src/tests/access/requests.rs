@@ -133,6 +133,10 @@ async fn views(path: &str, channel: Channel) -> Result<(), Status> {
         "Callers/Get" => {
             ask!(channel, callers_client::CallersClient.get(v1::GetCallerRequest { tenant }))
         }
+        "Callers/GetPermissions" => {
+            let asked = v1::GetPermissionsRequest { tenant, name: String::new() };
+            ask!(channel, callers_client::CallersClient.get_permissions(asked))
+        }
         "Callers/CreateLink" => {
             ask!(channel, callers_client::CallersClient.create_link(v1::CreateLinkRequest {}))
         }

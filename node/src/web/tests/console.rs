@@ -178,7 +178,7 @@ async fn pages_of_events_have_each_event_of_their_tenant_once() {
     );
     assert_eq!(
         ann.get("/v1/Callers/Get?tenant=other").await.json(),
-        json!({ "name": "ann", "provider": "", "subject": "", "roles": [], "methods": [], "tenants": ["acme"] })
+        json!({ "name": "ann", "provider": "", "subject": "", "roles": [], "methods": [], "limits": [], "limited_methods": [], "tenants": ["acme"] })
     );
 }
 

@@ -7,7 +7,7 @@ use crate::{
 };
 use model::{
     Command, PeopleBinding, PeopleSelector, Person, PersonSignIn, PersonUse, ProviderSpec, Role,
-    Scope, State, Timestamp, TokenKind,
+    RoleLimit, Scope, State, Timestamp, TokenKind,
 };
 
 pub(super) const FEATURE: Feature =
@@ -41,6 +41,25 @@ fn binding(own: &str, group: u64) -> Command {
     }))
 }
 
+/// Any role with any limit for one operator. The rules have to reject those that break the invariant "role limit".
+fn limited(number: u64) -> Command {
+    let mut limit = RoleLimit::default();
+    if number & 1 == 0 {
+        limit.selector = model::Labels::from([("color".to_owned(), "blue".to_owned())]).into();
+    }
+    if number & 2 == 0 {
+        limit.deployments.insert(name("shop"));
+    }
+    let role = match number % 5 {
+        0 => Role::Viewer,
+        1 => Role::Support,
+        2 => Role::Tunnel,
+        3 => Role::Deployer,
+        _ => Role::Operator,
+    };
+    Command::bind_limited(name("helpdesk"), name(TENANT), role, limit)
+}
+
 fn request(rng: &mut Rng, state: &State, now: Timestamp) -> Option<Command> {
     let Some(row) = state.providers.get(&name(PROVIDER)) else {
         return Some(Command::Batch(found()));
@@ -51,7 +70,8 @@ fn request(rng: &mut Rng, state: &State, now: Timestamp) -> Option<Command> {
         0 => provider(rng.below(2)),
         1 => Command::DeleteProvider { name: name(PROVIDER) },
         2 => binding("ops", rng.below(2)),
-        3 | 4 => Command::RevokePerson { person: subject, provider: None },
+        3 => limited(state.globals.revision.0),
+        4 => Command::RevokePerson { person: subject, provider: None },
         _ => {
             let person = Person {
                 provider: name(PROVIDER),

@@ -169,3 +169,41 @@ fn visibility_agrees_with_the_check_of_each_call() {
         }
     }
 }
+
+#[test]
+fn a_limited_role_counts_only_where_the_rule_and_the_service_ask_for_it() {
+    let mut state = state();
+    let limit = model::RoleLimit { deployments: [name("shop")].into(), ..Default::default() };
+    let (time, caller) = (Timestamp(1), Caller::System);
+    let stamp = Stamp { time, feature_level: FEATURE_LEVEL_MAX, caller, request_id: None };
+    for who in ["limited", "cluster-viewer"] {
+        let command = Command::bind_limited(name(who), name("red"), Role::Support, limit.clone());
+        state.apply(&stamp, &command).outcome.result.unwrap();
+    }
+    // The answers if nobody opts in, only the rule, only the service, and both.
+    for (who, role, tenant, wanted) in [
+        ("limited", Role::Viewer, "red", "limited limited limited yes"),
+        ("limited", Role::Support, "red", "limited limited limited yes"),
+        ("limited", Role::Deployer, "red", "limited limited limited role"),
+        ("limited", Role::Viewer, "red-1", "none none none none"),
+        ("cluster-viewer", Role::Viewer, "red", "yes yes yes yes"),
+        ("cluster-viewer", Role::Support, "red", "limited limited limited yes"),
+        ("cluster-viewer", Role::Support, "red-1", "role role role role"),
+    ] {
+        let checks: [Check; 2] = [authorized, authorized_within_limits];
+        let answers = checks.map(|check| {
+            [false, true].map(|limited| {
+                let (role, scope) = (Some(role), RequiredScope::Tenant);
+                let rule = AccessRule { callers: EVERYBODY, role, scope, streams: false, limited };
+                word(check(&state, Some(&operator(who)), (&rule, Some(&name(tenant)))))
+            })
+        });
+        assert_eq!(answers.concat().join(" "), wanted, "{who} as {role} in {tenant}");
+    }
+    assert!(visibility(&state, Some(&operator("limited")), Role::Viewer).is_nothing());
+    let limits =
+        |role| state.limits_of(&Caller::Operator(name("cluster-viewer")), &name("red"), role);
+    assert_eq!(limits(Role::Viewer), None);
+    assert_eq!(limits(Role::Support), Some([limit].into_iter().collect()));
+    assert_eq!(limits(Role::Tunnel), Some(model::RoleLimits::default()));
+}

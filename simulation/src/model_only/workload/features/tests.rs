@@ -69,6 +69,9 @@ const SIGNS: &[Sign] = &[
     ("people", "a person has a role", |_, state| {
         state.tokens.iter().any(|(id, _)| !state.bindings_of_sign_in(id).is_empty())
     }),
+    ("people", "a role is limited", |_, state| {
+        state.bindings.iter().any(|(_, row)| row.limit.is_some())
+    }),
     ("people", "a person is revoked", |command, _| matches!(command, Command::RevokePerson { .. })),
     ("metered hosts", "a metered host has a job", |_, state| {
         let mut metered = state.hosts.iter().filter(|(_, row)| *row.metered);
