@@ -49,7 +49,9 @@ pub(crate) fn bindings_named<'a>(state: &'a State, name: &str) -> Vec<&'a RoleBi
 /// What a binding allows, and where.
 pub(crate) fn describe(state: &State, row: &RoleBinding) -> v1::Permission {
     let has = |role: Role| row.roles().any(|own| own.includes(role));
-    let allowed = ALLOWS.into_iter().filter(|(role, _)| has(*role));
+    // A deployer pushes only the images of its deployments.
+    let is_whole = |role: Role| role != Role::Publisher || row.limit.is_none();
+    let allowed = ALLOWS.into_iter().filter(|(role, _)| has(*role) && is_whole(*role));
     let mut allows = Vec::from_iter(allowed.map(|(_, text)| text));
     if has(Role::Validator) {
         allows.push("Test releases.");

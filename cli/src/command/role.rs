@@ -62,7 +62,7 @@ pub struct Roles {
     #[arg(long)]
     everywhere: bool,
     /// Limit the roles to the clusters with these labels, such as franchise=meyer
-    #[arg(long, value_name = "SELECTOR", conflicts_with = "everywhere")]
+    #[arg(short = 'l', long, value_name = "SELECTOR", conflicts_with = "everywhere")]
     selector: Option<String>,
     /// Limit the roles to this deployment; repeat for more
     #[arg(long = "deployment", value_name = "NAME", conflicts_with = "everywhere")]
