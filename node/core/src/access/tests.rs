@@ -47,6 +47,7 @@ fn reader(not_after_ms: u64) -> AuthorizedCall<()> {
         tenant: Some(name("acme")),
         not_after_ms: Some(not_after_ms),
         token: None,
+        is_limited: false,
     };
     AuthorizedCall { auth, ..AuthorizedCall::for_test(Caller::Operator(name("acme-viewer")), ()) }
 }
