@@ -1,7 +1,6 @@
 // The state of a tab: its address, the caller, the live summary and the open dialog.
 
 /** @import * as v1 from "./v1.js" */
-/** @import {Method} from "./api.js" */
 /** @import {Child} from "./dom.js" */
 
 /**
@@ -90,15 +89,6 @@ export function narrow(changes) {
 
 /** @param {string} path Such as `hosts/h1`. */
 export const resource = (path) => `tenants/${app.tenant}/${path}`;
-
-/**
- * The reason why a method cannot be used now; empty if it can.
- * @param {Method} method
- */
-export function obstacle(method) {
-  if (!caller().methods.includes(method)) return "Your role does not allow this.";
-  return app.offlineSince ? "The page is not live." : "";
-}
 
 /**
  * @param {string} title

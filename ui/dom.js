@@ -1,6 +1,8 @@
 // Describes elements, and updates the page to a description without losing focus or selection.
 // Text becomes text nodes only: the content policy rejects markup from strings.
 
+import { mayOpen } from "./rights.js";
+
 /** @typedef {Record<string, any>} Attributes */
 /** @typedef {{tag: string, attributes: Attributes, children: Child[]}} Description */
 /** @typedef {Description | string | number | false | null | undefined | Children | (() => Child)} Child */
@@ -15,6 +17,7 @@ const drawn = new WeakMap();
 /**
  * Describes an element. `tag` may have classes: `a.button.small`. Beside the attributes of HTML there are `key`, which
  * follows an element through reordering, `memo`, which skips its children while it is equal, and `after`, which gets the element.
+ * A link to a page that is closed to the caller becomes text, and the style sheet hides it if it is a button.
  * @param {string} tag
  * @param {Attributes | null} [attributes]
  * @param {Child[]} children
@@ -23,7 +26,8 @@ const drawn = new WeakMap();
 export function h(tag, attributes, ...children) {
   const [name, ...classes] = tag.split(".");
   const all = [...classes, attributes?.class].filter(Boolean).join(" ");
-  return { tag: name, attributes: { ...attributes, class: all || undefined }, children };
+  const closed = name === "a" && !mayOpen(attributes?.href ?? "") && { href: undefined };
+  return { tag: name, attributes: { ...attributes, ...closed, class: all || undefined }, children };
 }
 
 /**

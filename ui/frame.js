@@ -1,12 +1,13 @@
 // The parts around every page: menu, bar and dialog.
 
 import { details, signOut } from "./api.js";
-import { app, caller, closeDialog, link, openDialog, toast } from "./app.js";
+import { app, caller, closeDialog, here, link, openDialog, toast } from "./app.js";
 import { h } from "./dom.js";
 import { draftsView } from "./drafts.js";
-import { head, icon, problem, segments } from "./parts/basics.js";
+import { empty, head, icon, problem, segments } from "./parts/basics.js";
 import { menuEntries, openSearch } from "./parts/search.js";
 import { clock, number, sum } from "./text.js";
+import { may, mayOpen } from "./rights.js";
 
 /** @import {Failure} from "./api.js" */
 /** @import {Page} from "./app.js" */
@@ -115,7 +116,7 @@ function chooseTenant() {
   /** @param {string} name */
   const entry = (name) => h("li", null, h("a", { href: `#/${name}/`, onclick: closeDialog }, name, name === app.tenant && h("span.end.note", null, "current")));
   openDialog("Tenants", () =>
-    h("ul.menu-list", null, caller().tenants.map(entry), h("li", null, h("a.dim", { href: link("access"), onclick: closeDialog }, "Manage tenants"))),
+    h("ul.menu-list", null, caller().tenants.map(entry), mayOpen(link("access")) && h("li", null, h("a.dim", { href: link("access"), onclick: closeDialog }, "Manage tenants"))),
   );
 }
 
@@ -149,7 +150,7 @@ function openAccount() {
 
 /** @param {Page} page */
 function bar({ crumbs }) {
-  const live = app.summary ? ["Live", h("span.roomy", null, ` at revision ${number(app.summary.revision)}`)] : app.tenant && "Connecting";
+  const live = app.summary ? ["Live", h("span.roomy", null, ` at revision ${number(app.summary.revision)}`)] : may("Fleet/Watch") && "Connecting";
   return h(
     "header.bar",
     null,
@@ -194,12 +195,27 @@ function dialog() {
   );
 }
 
+/** @param {Page} page One that is closed to the caller. */
+const closed = ({ crumbs }) => [
+  head(crumbs.at(-1)?.[0] ?? ""),
+  h(
+    "section.card",
+    null,
+    empty(
+      "Your role does not include this page.",
+      "The menu has the pages that you can use. An admin can give you another role.",
+      h("a.button", { href: link("permissions") }, "See what you may do"),
+    ),
+  ),
+];
+
 /**
  * @param {Page} page
  * @param {object | null} data
  * @param {Failure | null} error
  */
 export function frame(page, data, error) {
+  const isOpen = mayOpen(here({}));
   return [
     h(
       "div.app",
@@ -217,10 +233,10 @@ export function frame(page, data, error) {
         ),
         h(
           "main.page",
-          { key: app.path.join("/"), tabindex: -1, "aria-busy": !data && !error && "true" },
-          !data && error && head(page.crumbs.at(-1)?.[0] ?? ""),
-          error && (!data || !app.offlineSince) && problem(error),
-          data && page.view(data),
+          { key: app.path.join("/"), tabindex: -1, "aria-busy": isOpen && !data && !error && "true" },
+          isOpen
+            ? [!data && error && head(page.crumbs.at(-1)?.[0] ?? ""), error && (!data || !app.offlineSince) && problem(error), data && page.view(data)]
+            : closed(page),
         ),
       ),
     ),

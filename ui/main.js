@@ -1,7 +1,7 @@
 // Starts the console: signs in, follows the address, loads the page's data and draws.
 
 import { call, details, session, signIn } from "./api.js";
-import { app, asked } from "./app.js";
+import { app, asked, here } from "./app.js";
 import { update } from "./dom.js";
 import { enterPage, isDraft, leavePage, movePage, replanPage } from "./drafts.js";
 import { frame } from "./frame.js";
@@ -10,6 +10,7 @@ import { openSearch } from "./parts/search.js";
 import { pageAt } from "./routes.js";
 import { signInForm, signInFromAddress } from "./sign-in.js";
 import { sentence } from "./text.js";
+import { mayOpen } from "./rights.js";
 
 /** @import {Failure} from "./api.js" */
 /** @import {Page} from "./app.js" */
@@ -42,7 +43,7 @@ app.reload = async () => {
   own.isOutdated = true;
   if (own.isLoading) return;
   own.isLoading = true;
-  while (own.isOutdated && own === shown) {
+  while (own.isOutdated && own === shown && mayOpen(here({}))) {
     [own.isOutdated, app.reloadAt] = [false, Infinity];
     try {
       [own.data, own.error] = [(await own.page.load?.()) ?? {}, null];
@@ -148,16 +149,25 @@ session.onEnded = () => {
   app.draw();
 };
 
-let callerReadAt = 0;
+let callerRead = { at: 0, revision: -1 };
+
+/** Roles change with the state, and with them the pages and parts. */
+async function followCaller() {
+  const [tenant, revision = 0] = [app.tenant, app.summary?.revision];
+  if (revision === callerRead.revision || Date.now() - callerRead.at < 10_000) return;
+  callerRead = { at: Date.now(), revision };
+  const caller = await call("Callers/Get", { tenant });
+  if (tenant !== app.tenant || !app.caller) return;
+  const hasOtherMethods = String(caller.methods) !== String(app.caller.methods);
+  app.caller = caller;
+  if (hasOtherMethods) app.reload();
+  app.draw();
+}
 
 addEventListener("summary", (event) => {
   const hasChanged = /** @type {CustomEvent} */ (event).detail;
   if (hasChanged || shown?.page.polls || shown?.error || Date.now() >= app.reloadAt) app.reload();
-  if (hasChanged && Date.now() - callerReadAt > 10_000) {
-    const tenant = app.tenant;
-    callerReadAt = Date.now();
-    call("Callers/Get", { tenant }).then((caller) => Object.assign(app, tenant === app.tenant && app.caller && { caller }), details);
-  }
+  followCaller().catch(details);
   app.draw();
 });
 addEventListener("hashchange", navigate);

@@ -187,7 +187,7 @@ def view_project(admin):
     for name in ["Edit", "File changes of generation 2", "Values of one site…"]:
         expect(tab.page.get_by_role("button", name=name, exact=True)).to_be_disabled()
     tab.page.goto(f"{tab.base}#/acme/compose/blog")
-    expect(tab.page.get_by_role("alert")).to_contain_text("operator")
+    tab.sees("Your role does not include this page")
     assert "our blog" not in tab.page.content() and not tab.errors, tab.errors
     tab.context.close()
     muster("role", "unbind", "vic", "--tenant", "acme")

@@ -18,6 +18,7 @@ import { managedNotice } from "./git/managed.js";
 import { allowButton } from "./infrastructure.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
 import { siteValues } from "./site-values.js";
+import { may } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Child} from "../dom.js" */
@@ -62,7 +63,7 @@ export function deployment(name) {
         call("Fleet/GetRollout", own),
         loadRow("deployments", { deployment: name }),
         parts.load(tab),
-        tab ? null : migrations.load(),
+        tab || !may("Tasks/ListTargets") ? null : migrations.load(),
       ]);
       if (report.problems.length) reloadSoon();
       return { found, report, row, tab, part, targets };

@@ -14,6 +14,7 @@ import { askedPod, isChart, Pods } from "../parts/pods.js";
 import { UsageHistory } from "../parts/usage/history.js";
 import { bytes, clock, count, muster, pairs } from "../text.js";
 import { terminalButton } from "./terminal.js";
+import { may } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Column} from "../parts/basics.js" */
@@ -60,7 +61,7 @@ export function job(name) {
       const [found, { rows }, events] = await Promise.all([
         call("Jobs/Get", { resource: own }),
         call("Fleet/List", { tenant: app.tenant, kind: "jobs", deployment, cluster, search: name }),
-        loadEvents({ resources: [own], page_size: 20 }),
+        may("Events/List") && loadEvents({ resources: [own], page_size: 20 }),
       ]);
       return { found, row: rows.find((row) => row.name === name), events };
     },
@@ -112,7 +113,7 @@ export function job(name) {
           log.view(),
         ]),
         usage.view(),
-        eventsView(events),
+        events && eventsView(events),
       ];
     },
   });

@@ -1,7 +1,7 @@
 // Creates a package in a form: applications, profiles and parameters.
 
 import { all, call } from "../api.js";
-import { app, definePage, link, obstacle } from "../app.js";
+import { app, definePage, link } from "../app.js";
 import { h } from "../dom.js";
 import { finishDraft } from "../drafts.js";
 import { head } from "../parts/basics.js";
@@ -9,6 +9,7 @@ import { choicesOf, editor, field, section, tick } from "../parts/fields.js";
 import { imageName, tagOf } from "../parts/image.js";
 import { propose, step } from "../parts/plan.js";
 import { applying, invalid, unique, yaml } from "../text.js";
+import { obstacle } from "../rights.js";
 
 /** @typedef {{name: string, driver: string, image: string, replicas: string}} ApplicationForm */
 /** @typedef {{name?: string, type: string, description?: string, default?: string, mandatory?: boolean, secret?: boolean}} ParameterForm */

@@ -1,6 +1,5 @@
 // Shows what is wrong, and since when.
 
-import { call } from "../api.js";
 import { app, definePage, link, narrow } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, cells, empty, HEALTH, head, icon, legend, mark, meter } from "../parts/basics.js";
@@ -14,6 +13,7 @@ import { confirmButton, RESTORED } from "./access/tokens.js";
 import { rollBackButton } from "./deployment-actions.js";
 import { addHosts } from "./hosts.js";
 import { allowButton } from "./infrastructure.js";
+import { callIfAllowed, isLimited, mayOpen } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 
@@ -26,13 +26,13 @@ const unhealthy = (counts) => (counts.failing ?? 0) + (counts.lost ?? 0) + (coun
 export const overview = () =>
   definePage({
     crumbs: [["Overview"]],
-    load: () => call("Events/List", { tenant: app.tenant, operator: "*", page_size: 5 }),
-    view: ({ events }) => app.summary && view(app.summary, events),
+    load: async () => ({ recent: await callIfAllowed("Events/List", { tenant: app.tenant, operator: "*", page_size: 5 }) }),
+    view: ({ recent }) => app.summary && view(app.summary, recent?.events),
   });
 
 /**
  * @param {v1.FleetSummary} summary
- * @param {v1.Event[]} events
+ * @param {v1.Event[]} [events]
  */
 function view(summary, events) {
   const [total, bad] = [sum(summary.clusters), unhealthy(summary.clusters)];
@@ -63,7 +63,7 @@ function view(summary, events) {
           summary.updates.length > 2 && h("span.dim", null, summary.updates.length),
           summary.updates.length ? h("div.updates.capped", null, summary.updates.map(update)) : h("p.pad.dim", null, "No update is under way."),
         ),
-        card(
+        events && card(
           "Recent changes",
           h("a.end.note", { href: link("activity") }, "All activity"),
           events.length ? feed(events.slice(0, 5), true) : h("p.pad.dim", null, "No recent changes."),
@@ -169,6 +169,7 @@ function namedCells({ names, cells: letters }) {
  * @param {number} total
  */
 function fleet({ groups, group_by, group_keys, clusters, hosts, kinds }, total) {
+  if (!total && isLimited()) return card("Fleet", null, empty("No cluster is within your limit."));
   if (!total) {
     const next = hosts ? h("a.button", { href: link("clusters") }, "Create a cluster") : action("Add hosts", "Hosts/Apply", addHosts);
     return card(
@@ -195,7 +196,7 @@ function fleet({ groups, group_by, group_keys, clusters, hosts, kinds }, total) 
   const grouping = Object.keys(keys).length > 0 && chooser("Group by", { ...keys, "-": "not grouped" }, group_by || "-", (by) => narrow({ by }));
   return card(
     "Fleet",
-    [grouping, kinds?.includes("sites") && h("a.note.link", { href: link("sites") }, "World map"), legend(clusters, (health) => link("clusters", { health }))],
+    [grouping, kinds?.includes("sites") && mayOpen(link("sites")) && h("a.note.link", { href: link("sites") }, "World map"), legend(clusters, (health) => link("clusters", { health }))],
     h("div.map", { class: groups.length === 1 && "single" }, groups.map(group)),
   );
 }

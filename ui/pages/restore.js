@@ -1,7 +1,7 @@
 // All backups of a deployment on one cluster, and their way back into its volumes.
 
 import { call, details } from "../api.js";
-import { app, definePage, link, obstacle, resource } from "../app.js";
+import { app, definePage, link, resource } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, empty, facts, head, problem, table } from "../parts/basics.js";
 import { field, tick } from "../parts/fields.js";
@@ -9,6 +9,7 @@ import { listView, loadList } from "../parts/list.js";
 import { propose, step } from "../parts/plan.js";
 import { age, bytes, moment, muster, sentence, some } from "../text.js";
 import { volumeActions } from "./jobs.js";
+import { obstacle } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Failure} from "../api.js" */

@@ -1,13 +1,14 @@
 // A terminal in a job.
 
 import { call, details } from "../api.js";
-import { app, definePage, link, obstacle, resource, toast } from "../app.js";
+import { app, definePage, link, resource, toast } from "../app.js";
 import { h } from "../dom.js";
 import { action, command, empty, head, pill, problem } from "../parts/basics.js";
 import { field } from "../parts/fields.js";
 import { askedPod } from "../parts/pods.js";
 import { Connection } from "../parts/terminal/connection.js";
 import { loadLibrary, Screen } from "../parts/terminal/screen.js";
+import { may, obstacle } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Terminal} from "../vendor/xterm/xterm.js" */
@@ -133,7 +134,7 @@ export function terminal(name) {
         pills: h("span", { role: "status" }, status()),
         text: "The command is recorded with your name. Keys and output are not.",
       });
-      if (!screen && !app.caller?.methods.includes("Exec/Run")) {
+      if (!screen && !may("Exec/Run")) {
         return [title, h("section.card", null, empty("Your role does not allow a terminal.", "It needs the role exec in this tenant."))];
       }
       const disabled = Boolean(connection && !connection.end);

@@ -1,11 +1,12 @@
 // Small parts that all pages use.
 
 import { details, download } from "../api.js";
-import { app, asked, link, obstacle, toast } from "../app.js";
+import { app, asked, link, toast } from "../app.js";
 import { h } from "../dom.js";
 import { capital, defused, number, pairs, sentence, sum } from "../text.js";
 import { withoutFlags } from "../wording.js";
 import { withImageNames } from "./image.js";
+import { isLimited, may, mayOpen, obstacle } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {DownloadMethod, ErrorText, Method, RequestOf} from "../api.js" */
@@ -98,13 +99,14 @@ export const facts = (rows) =>
   );
 
 /**
- * A button that is disabled if the caller may not use `method`, or the page is not live.
+ * A button that is disabled if the caller may not use `method`, or the page is not live. A limited caller gets only the usable ones.
  * @param {Child} label
  * @param {Method} method
  * @param {(() => void) | string} target A function, or an address.
  * @param {Attributes} [attributes]
  */
 export function action(label, method, target, attributes = {}) {
+  if (isLimited() && !(may(method) && (typeof target !== "string" || mayOpen(target)))) return null;
   const onclick = typeof target === "string" ? () => location.assign(target) : target;
   return h("button.button", { type: "button", onclick, disabled: Boolean(obstacle(method)), title: obstacle(method) || undefined, ...attributes }, label);
 }
@@ -132,8 +134,10 @@ export function segments(choices, chosen, choose) {
  */
 export function tabs(names) {
   /** @type {(name: string, at: number) => Child} */
-  const tab = (name, at) =>
-    h("a", { href: link(app.path.join("/"), { tab: at ? name : "" }), "aria-current": (asked("tab") || names[0]) === name && "page" }, capital(name));
+  const tab = (name, at) => {
+    const href = link(app.path.join("/"), { tab: at ? name : "" });
+    return mayOpen(href) && h("a", { href, "aria-current": (asked("tab") || names[0]) === name && "page" }, capital(name));
+  };
   return h("nav.tabs", { "aria-label": "Sections" }, names.map(tab));
 }
 

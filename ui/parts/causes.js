@@ -7,6 +7,7 @@ import { author, clock, count, defused } from "../text.js";
 import { diff } from "./basics.js";
 import { Lazy } from "./lazy.js";
 import { authorLink, resourceLink } from "./names.js";
+import { may } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 
@@ -40,7 +41,7 @@ const entry = ({ revision, time, caller, resource, action, changes, changes_tota
 /** @param {v1.Problem} problem */
 export function causesView({ id, since }) {
   const { tenant } = app;
-  const changes = since ? found.get(`${tenant} ${id}`, since, () => load(tenant, id)) : undefined;
+  const changes = since && may("History/ListChanges") ? found.get(`${tenant} ${id}`, since, () => load(tenant, id)) : undefined;
   if (!changes?.length) return null;
   // The halt of an update is a change too, but it only repeats the problem.
   const { resource, action, caller } = changes.find((change) => change.caller !== "system") ?? changes[0];

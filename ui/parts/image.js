@@ -2,6 +2,7 @@
 
 import { call, details } from "../api.js";
 import { app, resource } from "../app.js";
+import { may } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 
@@ -34,7 +35,7 @@ async function load(own) {
  */
 export function tagOf(digest) {
   const own = resource(`images/${digest}`);
-  if (/^sha256:[0-9a-f]{64}$/.test(digest) && !names.has(own)) {
+  if (/^sha256:[0-9a-f]{64}$/.test(digest) && !names.has(own) && may("Images/Get")) {
     names.set(own, "");
     queue = queue.then(() => load(own)).catch(reportError);
   }

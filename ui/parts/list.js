@@ -7,6 +7,7 @@ import { age, count, number } from "../text.js";
 import { empty, HEALTH, icon, labels, legend, problem, state, table } from "./basics.js";
 import { chooser } from "./fields.js";
 import { hasUsage, usageColumns, usageNotes, usageOrders } from "./usage/columns.js";
+import { callIfAllowed } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Failure, RequestOf} from "../api.js" */
@@ -132,7 +133,7 @@ let suggestions = [];
 
 /** @param {string} kind */
 async function suggest(kind) {
-  const { keys } = await call("Fleet/ListLabels", { tenant: app.tenant, kind }).catch(() => ({ keys: [] }));
+  const { keys = [] } = (await callIfAllowed("Fleet/ListLabels", { tenant: app.tenant, kind }).catch(() => null)) ?? {};
   const few = keys.filter((label) => label.values_total <= 50);
   suggestions = few.flatMap((label) => Object.keys(label.values).map((value) => `${label.key}=${value}`)).slice(0, 300);
   app.draw();
@@ -159,7 +160,8 @@ export function filterField(name, label, attributes) {
  * @param {Child} [options.actions] For the chosen rows.
  * @param {Column<v1.FleetRow>[]} [options.more]
  */
-export function listView({ kind, rows, total, counts, silent_nodes, error }, { none, selected, actions, more = [] }) {
+export function listView({ kind, rows, total, counts, silent_nodes, error }, { none, selected: chosen, actions, more = [] }) {
+  const selected = [actions].flat().some(Boolean) ? chosen : undefined;
   const [offset, isFiltered] = [Number(asked("offset")) || 0, FILTERS.some(asked)];
   // An action must not reach rows that the user cannot see.
   for (const name of selected?.keys() ?? []) {

@@ -5,6 +5,7 @@ import { app, caller, closeDialog, link, openDialog } from "../app.js";
 import { h } from "../dom.js";
 import { HEALTH, icon, mark } from "./basics.js";
 import { field } from "./fields.js";
+import { mayOpen } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 
@@ -35,12 +36,13 @@ const MENU = [
   ["releases", "Releases", "Software", "release"],
   ["registry", "Registry", "Software", "registry"],
   ["access", "Access", "Administration", "access"],
+  ["permissions", "Permissions", "Administration", "secret"],
   ["audit", "Audit log", "Administration", "audit"],
   ["control-plane", "Control plane", "Administration", "control"],
 ];
 
 /** The entries for the person who is signed in. */
-export const menuEntries = () => MENU.filter(([path]) => path !== "audit" || caller().roles.includes("admin"));
+export const menuEntries = () => MENU.filter(([path]) => (path === "audit" ? caller().roles.includes("admin") : mayOpen(link(path))));
 
 export function openSearch() {
   /** @type {{words: string, rows: (v1.FleetRow & {kind: string})[]}} */
@@ -51,7 +53,8 @@ export function openSearch() {
     if (search !== own.words.trim()) return;
     /** @param {string} kind */
     const find = async (kind) => (await call("Fleet/List", { tenant: app.tenant, kind, search, page_size: 5 })).rows.map((row) => ({ ...row, kind }));
-    const found = search ? await Promise.all(["deployments", "clusters", "hosts"].map(find)).catch((error) => details(error) && []) : [];
+    const kinds = ["deployments", "clusters", "hosts"].filter((kind) => mayOpen(link(`${kind}/any`)));
+    const found = search ? await Promise.all(kinds.map(find)).catch((error) => details(error) && []) : [];
     if (search === own.words.trim()) own.rows = found.flat();
     app.draw();
   };

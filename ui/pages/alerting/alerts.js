@@ -7,10 +7,13 @@ import { action, empty, HEALTH, head, icon, mark, segments } from "../../parts/b
 import { age, capital, clock, count, number, sentence, some } from "../../text.js";
 import { pageOf, sharedLabels } from "../overview.js";
 import { silence } from "./silences.js";
+import { mayOpen } from "../../rights.js";
 
 /** @import * as v1 from "../../v1.js" */
 
 const STATES = /** @type {const} */ (["firing", "pending", "silenced", "resolved"]);
+
+const seesNotifiers = () => mayOpen(link("notifiers"));
 
 /** @param {v1.AlertDelivery} delivery */
 function deliveryText({ state, delivered, announced_at }) {
@@ -93,7 +96,7 @@ function item(alert) {
       problem && problem.shared.length > 0 && h("p", null, "All have ", sharedLabels(problem)),
       note && h("p", null, sentence(note)),
       silenced_by.length > 0 && h("p", null, `${count(silenced_cases, "case")} silenced by`, silenced_by.map(silencer)),
-      deliveries.length ? deliveries.map(delivery) : h("p", null, "No notifier sends it."),
+      seesNotifiers() && (deliveries.length ? deliveries.map(delivery) : h("p", null, "No notifier sends it.")),
     ),
     h("div.since", null, h("span", null, capital(state)), h("p", null, time)),
     (state === "firing" || state === "pending") &&
@@ -127,7 +130,7 @@ export const alerts = () =>
       const isGone = asked("incident") && !asked("state") && !rows.some((row) => row.incidents?.some(({ id }) => id === asked("incident")));
       return [
         head("Alerts", { text: "One alert for each cause. Its cases that begin together are one incident, and one message." }),
-        warnings(notifiers),
+        seesNotifiers() && warnings(notifiers),
         isGone && h("p.alert", null, icon("bell"), "The incident of this link is no longer listed. Resolved ones stay for a day."),
         h(
           "section.card",

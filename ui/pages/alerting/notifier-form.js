@@ -1,7 +1,7 @@
 // The form that creates or edits a notifier, with the values of its secret. No page gets those back.
 
 import { hex, json } from "../../api.js";
-import { app, caller, resource } from "../../app.js";
+import { app, resource } from "../../app.js";
 import { h } from "../../dom.js";
 import { mark } from "../../parts/basics.js";
 import { field, tick } from "../../parts/fields.js";
@@ -11,6 +11,7 @@ import { merged, Seen } from "../../parts/seen.js";
 import { parseSelector } from "../../parts/selector.js";
 import { applying, invalid, list, muster, pairs, span, yaml } from "../../text.js";
 import { creating } from "../tasks.js";
+import { may } from "../../rights.js";
 
 /** @import * as v1 from "../../v1.js" */
 /** @import {Objects} from "../../parts/objects.js" */
@@ -181,7 +182,7 @@ export function notifierForm(secrets, found) {
         !specOf(values).health.length && h("span.note.fail", null, "Choose at least one."),
       ),
       // Like a backup, this needs an admin of the whole control plane.
-      caller().methods.includes("ControlPlane/Backup") && h("div.wide", null, tick("Also send the problems of the control plane", values, "controlPlane")),
+      may("ControlPlane/Backup") && h("div.wide", null, tick("Also send the problems of the control plane", values, "controlPlane")),
       seen.view(),
       seenSecrets.view(),
     );

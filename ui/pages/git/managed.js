@@ -6,6 +6,7 @@ import { h } from "../../dom.js";
 import { icon } from "../../parts/basics.js";
 import { Lazy } from "../../parts/lazy.js";
 import { author, clock, defused } from "../../text.js";
+import { may } from "../../rights.js";
 
 /** @import * as v1 from "../../v1.js" */
 
@@ -35,7 +36,7 @@ export function managedNotice() {
   /** @param {v1.Meta} meta */
   return ({ resource, spec_revision }) => {
     const { tenant, summary } = app;
-    const own = summary?.kinds?.includes("gitsources") && found.get(resource, String(spec_revision), () => managerOf(tenant, resource));
+    const own = may("GitSources/List") && summary?.kinds?.includes("gitsources") && found.get(resource, String(spec_revision), () => managerOf(tenant, resource));
     if (!own) return null;
     const { source, file, drift } = own;
     return h(

@@ -7,6 +7,7 @@ import { count, duration, number, sentence, UNITS } from "../../text.js";
 import { card, empty, mark, segments } from "../basics.js";
 import { METRICS, Plot, shape } from "./plot.js";
 import { MARKS, Timeline } from "./timeline.js";
+import { may } from "../../rights.js";
 
 /** @import * as v1 from "../../v1.js" */
 /** @import {Failure} from "../../api.js" */
@@ -74,6 +75,7 @@ export class UsageHistory {
 
   /** @returns {Child} */
   view() {
+    if (!may("Usage/GetHistory")) return null;
     this.#follow();
     const [drawn, error] = [this.#drawn, this.#error];
     const ranges = segments(RANGES, this.#range, (range) => narrow({ range, offset: asked("offset") }));
