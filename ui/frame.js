@@ -7,7 +7,8 @@ import { draftsView } from "./drafts.js";
 import { empty, head, icon, problem, segments } from "./parts/basics.js";
 import { menuEntries, openSearch } from "./parts/search.js";
 import { clock, number, sum } from "./text.js";
-import { may, mayOpen } from "./rights.js";
+import { isLimited, mayOpen } from "./rights.js";
+import { limitText } from "./parts/selector.js";
 
 /** @import {Failure} from "./api.js" */
 /** @import {Page} from "./app.js" */
@@ -140,7 +141,7 @@ function openAccount() {
       "dl.pad.facts",
       null,
       h("dt", null, "Roles"),
-      h("dd", null, caller().roles.join(", ") || "none"),
+      h("dd", null, h("a", { href: link("permissions"), onclick: closeDialog }, caller().roles.join(", ") || "none")),
       h("dt", null, "Theme"),
       h("dd", null, segments({ "": "System", light: "Light", dark: "Dark" }, localStorage.theme ?? "", choose)),
     ),
@@ -150,7 +151,7 @@ function openAccount() {
 
 /** @param {Page} page */
 function bar({ crumbs }) {
-  const live = app.summary ? ["Live", h("span.roomy", null, ` at revision ${number(app.summary.revision)}`)] : may("Fleet/Watch") && "Connecting";
+  const live = app.summary ? ["Live", h("span.roomy", null, ` at revision ${number(app.summary.revision)}`)] : app.tenant && "Connecting";
   return h(
     "header.bar",
     null,
@@ -164,6 +165,10 @@ function bar({ crumbs }) {
     ),
   );
 }
+
+const limitNotice = () =>
+  isLimited() &&
+  h("p.note.limit", null, `You see only ${caller().limits.map(limitText).join(", and ")}. `, h("a.link", { href: link("permissions") }, "What you may do"));
 
 function dialog() {
   const own = app.dialog;
@@ -229,6 +234,7 @@ export function frame(page, data, error) {
           { "aria-label": "Location" },
           h("button.button.skip", { type: "button", onclick: () => document.querySelector("main")?.focus() }, "Skip to the content"),
           bar(page),
+          limitNotice(),
           draftsView(),
         ),
         h(

@@ -2,7 +2,6 @@
 
 import { call, details, now, session, stream } from "./api.js";
 import { app, asked } from "./app.js";
-import { may } from "./rights.js";
 
 /** @import {RequestOf} from "./api.js" */
 
@@ -22,17 +21,16 @@ export function connect() {
 /** @param {AbortSignal} ended */
 async function follow(ended) {
   while (!ended.aborted && session.exists()) {
-    const isWatching = Boolean(app.caller) && may("Fleet/Watch");
     try {
-      await (isWatching ? watch(ended) : call("Callers/Get"));
-      if (!isWatching) app.offlineSince = 0;
+      await (app.tenant ? watch(ended) : call("Callers/Get"));
+      if (!app.tenant) app.offlineSince = 0;
     } catch (error) {
       if (ended.aborted) return;
       app.offlineSince ||= now();
       if (["NOT_FOUND", "PERMISSION_DENIED"].includes(details(error).code)) return void dispatchEvent(new Event("denied"));
     }
     app.draw();
-    await new Promise((resolve) => setTimeout(resolve, isWatching ? RETRY_MS : 5 * RETRY_MS));
+    await new Promise((resolve) => setTimeout(resolve, app.tenant ? RETRY_MS : 5 * RETRY_MS));
   }
 }
 

@@ -33,6 +33,7 @@ const PAGES = {
   gitsources: ["GitSources/List"],
   "control-plane": ["ControlPlane/GetStatus"],
   permissions: [],
+  "permissions/": ["RoleBindings/List"],
   login: [],
 };
 
@@ -42,7 +43,7 @@ const TABS = { logs: "Logs/ReadLines", manifest: "Fleet/GetManifest", activity: 
 /** @param {Method} method */
 export const may = (method) => caller().methods.includes(method);
 
-/** Whether a role of the caller holds only for some clusters or deployments. */
+/** Whether the caller sees only some clusters or deployments of the tenant. */
 export const isLimited = () => Boolean(caller().limits?.length);
 
 /**

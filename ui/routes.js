@@ -32,6 +32,7 @@ import { secrets } from "./pages/secrets.js";
 import { task, tasks } from "./pages/tasks.js";
 import { terminal } from "./pages/terminal.js";
 import { empty, head } from "./parts/basics.js";
+import { permissions } from "./pages/access/permissions.js";
 
 /** @import {Page} from "./app.js" */
 
@@ -67,6 +68,7 @@ const PAGES = new Map([
   ["registry", [registry]],
   ["secrets", [secrets]],
   ["access", [access]],
+  ["permissions", [permissions, permissions]],
   ["audit", [audit]],
   ["login", [login]],
   ["control-plane", [controlPlane]],
@@ -78,6 +80,7 @@ const PAGES = new Map([
  */
 export function pageAt([first = "", ...rest]) {
   if (!app.tenant && first === "login") return login();
+  if (!app.tenant && first === "permissions") return permissions(rest[0]);
   if (!app.tenant && first === "audit") return audit();
   if (!app.tenant) return first === "control-plane" ? controlPlane() : access();
   const page = PAGES.get(first)?.[rest.length ? 1 : 0];

@@ -4,25 +4,22 @@ import { all } from "../api.js";
 import { app, caller, definePage, link, reloadSoon } from "../app.js";
 import { h } from "../dom.js";
 import { action, card, empty, head, icon, table } from "../parts/basics.js";
-import { choicesOf, editor, field } from "../parts/fields.js";
-import { create, propose, step } from "../parts/plan.js";
-import { muster, pairs } from "../text.js";
+import { field } from "../parts/fields.js";
+import { create, propose } from "../parts/plan.js";
+import { muster } from "../text.js";
+import { BINDINGS, grant, roleWord } from "./access/bindings.js";
 import { MANAGE, PROVIDERS, providerForm } from "./access/providers.js";
 import { createToken, TOKENS } from "./access/tokens.js";
 import { deleteButton } from "./registry.js";
+import { may } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Method} from "../api.js" */
 /** @import {Column} from "../parts/basics.js" */
 
-/** @type {v1.Role[]} */
-const ROLES = ["viewer", "secrets", "exec", "tunnel", "publisher", "release_manager", "operator", "admin"];
 const ROWS_MAX = 200;
 /** Longer lists of tokens get a search field. */
 const FILTER_FROM = 10;
-
-/** @param {string} role */
-const word = (role) => role.replace("_", "-");
 
 function createTenant() {
   const values = { name: "", title: "" };
@@ -42,67 +39,12 @@ function createTenant() {
   });
 }
 
-/**
- * @param {v1.Tenant[]} tenants
- * @param {v1.IdentityProvider[]} providers
- */
-function grant(tenants, providers) {
-  /** @type {{name: string, role: v1.Role, tenant: string, provider: string}} */
-  const values = { name: "", role: "viewer", tenant: app.tenant, provider: "" };
-  const claims = [{ name: "groups", value: "" }];
-  const holders = Object.fromEntries(providers.map(({ meta, spec }) => [meta.name, `${spec.audience ? "CI jobs" : "People"} of ${meta.name}`]));
-  /** @param {(typeof claims)[number]} claim */
-  const isRepeated = (claim) => claims.find(({ name }) => name === claim.name) !== claim;
-  /** @param {(typeof claims)[number]} claim */
-  const claimFields = (claim) => [
-    field("Claim", claim, "name", { required: true, error: isRepeated(claim) ? "Grant the role once for each value." : undefined }),
-    field("Value", claim, "value", { required: true }),
-  ];
-  propose({
-    title: "Grant a role",
-    label: "Grant",
-    method: "RoleBindings/Grant",
-    fields: () => [
-      providers.length > 0 && field("To", values, "provider", { choices: { "": "A local operator", ...holders } }),
-      field(values.provider ? "Name of the binding" : "Operator", values, "name", { required: true }),
-      values.provider && editor("claim", claims, claimFields, { make: () => ({ name: "", value: "" }) }),
-      field("Role", values, "role", { choices: Object.fromEntries(ROLES.map((role) => [role, word(role)])) }),
-      field("In", values, "tenant", { choices: { ...choicesOf(tenants.map((tenant) => tenant.meta.name)), "": "Every tenant, and the control plane" } }),
-    ],
-    change() {
-      const { name, role, tenant, provider } = values;
-      const required = provider ? claims : [];
-      if (!name || required.some((claim) => !claim.name || !claim.value || isRepeated(claim))) return null;
-      /** @type {v1.Input<v1.RoleBindingDraft>} */
-      const binding = { resource: `${tenant && `tenants/${tenant}/`}bindings/${name}`, role };
-      if (provider) Object.assign(binding, { provider, claims: Object.fromEntries(claims.map((claim) => [claim.name, claim.value])) });
-      const flags = [provider && `--provider=${provider}`, ...required.map((claim) => `--claim=${claim.name}=${claim.value}`)];
-      return {
-        calls: [step("RoleBindings/Grant", { role_binding: binding })],
-        command: muster("role", "grant", name, word(role), tenant ? `--tenant=${tenant}` : "--everywhere", ...flags),
-      };
-    },
-  });
-}
-
 /** @type {Column<v1.Tenant>[]} */
 const TENANTS = [
   ["Tenant", ({ meta }) => h("a", { href: `#/${meta.name}/` }, h("b", null, meta.name))],
   ["Display name", (row) => row.display_name, "text roomy"],
   ["Status", (row) => row.status.text, "dim text roomy"],
   ["Actions", ({ meta }) => deleteButton("tenant", "Tenants/Delete", meta, { destroys: true }), "right"],
-];
-
-/** @type {Column<v1.RoleBinding>[]} */
-const BINDINGS = [
-  ["Name", ({ meta, provider, claims }) => [h("b", null, meta.name), provider && h("p.note", null, `${provider}: ${pairs(claims).join(" and ")}`)]],
-  ["Roles", (row) => `${[row.role, ...row.more_roles].map(word).join(", ")} ${row.tenant ? `in ${row.tenant}` : "everywhere"}`, "text"],
-  [
-    "Actions",
-    ({ meta, tenant }) =>
-      deleteButton("the roles of", "RoleBindings/Delete", meta, { words: ["role", "unbind", meta.name, tenant ? `--tenant=${tenant}` : "--everywhere"] }),
-    "right",
-  ],
 ];
 
 export function access() {
@@ -112,8 +54,6 @@ export function access() {
   return definePage({
     crumbs: [["Access"]],
     load() {
-      /** @param {Method} method */
-      const may = (method) => caller().methods.includes(method);
       // The problem of a provider changes without a new revision.
       reloadSoon();
       return Promise.all([
@@ -136,7 +76,7 @@ export function access() {
       const { name, provider, roles } = caller();
       return [
         head("Access", {
-          text: `You are ${name}${provider ? ` of ${provider}` : ""}, with the roles: ${roles.map(word).join(", ") || "none"}.`,
+          text: `You are ${name}${provider ? ` of ${provider}` : ""}, with the roles: ${roles.map(roleWord).join(", ") || "none"}.`,
           actions: provider && h("a.button", { href: link("login") }, "Log in to the command line"),
         }),
         card(
@@ -146,7 +86,7 @@ export function access() {
         ),
         card(
           "Roles",
-          add("Grant a role", "RoleBindings/Grant", () => grant(tenants, providers ?? [])),
+          add("Grant a role", "RoleBindings/Grant", () => grant(tenants, providers ?? [], bindings ?? [])),
           rows(BINDINGS, bindings, "No roles."),
         ),
         card(

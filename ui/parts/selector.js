@@ -4,6 +4,8 @@ import { call } from "../api.js";
 import { app } from "../app.js";
 import { pairs } from "../text.js";
 
+/** @import * as v1 from "../v1.js" */
+
 /**
  * The labels that a selector requires. It throws the node's rejection of a text that no resource can store.
  * @param {string} text
@@ -19,3 +21,12 @@ export const parseSelector = async (text, for_targets = false) =>
  * @param {string} [separator] Between pairs.
  */
 export const selectorText = (selector, separator = ",") => selector.$match ?? pairs(selector).sort().join(separator);
+
+/**
+ * The limit of a role in words; empty for none.
+ * @param {v1.RoleLimit} limit
+ */
+export const limitText = ({ selector, deployments }) =>
+  [deployments.length > 0 && `${deployments.length > 1 ? "deployments" : "deployment"} ${deployments.join(", ")}`, selector && `clusters with ${selector}`]
+    .filter(Boolean)
+    .join(" on ");

@@ -1,7 +1,7 @@
 // The silences, and the form that creates one.
 
 import { call, details } from "../../api.js";
-import { app, definePage, link, reloadSoon, toast } from "../../app.js";
+import { app, caller, definePage, link, reloadSoon, toast } from "../../app.js";
 import { h } from "../../dom.js";
 import { action, empty, head, icon, labels, state } from "../../parts/basics.js";
 import { field, tick } from "../../parts/fields.js";
@@ -10,6 +10,7 @@ import { propose, step } from "../../parts/plan.js";
 import { parseSelector } from "../../parts/selector.js";
 import { clock, list, muster, pairs, sentence, some } from "../../text.js";
 import { searchable } from "../tasks.js";
+import { may } from "../../rights.js";
 
 /** @import * as v1 from "../../v1.js" */
 /** @import {Column} from "../../parts/basics.js" */
@@ -17,14 +18,18 @@ import { searchable } from "../tasks.js";
 
 /** Ending a silence needs the role of this method too. */
 const METHOD = "Alerts/Silence";
+/** A method of the role whose silences may last longer than a day. */
+const LASTING = "Notifiers/Test";
 const SCOPES = /** @type {const} */ (["region", "site", "cluster", "host", "deployment"]);
 
 /** @param {{alert?: string, incident?: v1.AlertIncident}} [clicked] The key of an alert, perhaps with one of its incidents. */
 export function silence({ alert = "", incident } = {}) {
+  // Support's silences end within a day, and a limited one names a place of the caller.
+  const [isBrief, needsPlace] = [!may(LASTING), caller().limited_methods?.includes(METHOD)];
   const values = {
     alert: incident ? "" : alert,
     cases: "",
-    by: "",
+    by: needsPlace ? "cluster" : "",
     target: "",
     selector: "",
     all: false,
@@ -49,7 +54,7 @@ export function silence({ alert = "", incident } = {}) {
   const named = () => (values.alert.trim() ? list(values.cases) : []);
   /** A click on an alert must not silence its later cases unless the user asks for that. */
   const isWider = () => Boolean(alert && !isLoading && values.alert.trim() && !named().length && !values.by && !values.selector.trim());
-  const choices = { "": "Everything", ...Object.fromEntries(SCOPES.map((kind) => [kind, `A ${kind}`])) };
+  const choices = { ...(!needsPlace && { "": "Everything" }), ...Object.fromEntries(SCOPES.slice(needsPlace ? 2 : 0).map((kind) => [kind, `A ${kind}`])) };
   const scope = () => [
     field("Alert", values, "alert", { wide: true, placeholder: "any alert", note: "Its key, such as lost, or the first parts, such as jobs/shop." }),
     values.alert.trim() &&
@@ -82,8 +87,8 @@ export function silence({ alert = "", incident } = {}) {
         "div.fields",
         null,
         !incident && scope(),
-        field("Duration", values, "duration", { required: !values.window, note: "Such as 90m or 3d. With a window it may be empty." }),
-        field("Only during the window", values, "window", { placeholder: "at any time" }),
+        field("Duration", values, "duration", { required: !values.window, note: isBrief ? "Such as 90m, and at most 1d." : "Such as 90m or 3d. With a window it may be empty." }),
+        !isBrief && field("Only during the window", values, "window", { placeholder: "at any time" }),
         field("Reason", values, "reason", { required: true, wide: true, note: isOfControl() && "The viewers of this tenant see the silence and its reason." }),
       ),
     ],
