@@ -171,9 +171,10 @@ addEventListener("summary", (event) => {
   app.draw();
 });
 addEventListener("hashchange", navigate);
-// The role or the tenant is gone.
-addEventListener("denied", () => {
-  if (app.tenant) notice = `You no longer have a role in the tenant ${app.tenant}, or it was deleted. Ask an admin for a role there.`;
+// The role or the tenant is gone, or the role has got a limit.
+addEventListener("denied", async () => {
+  const caller = await call("Callers/Get").catch(() => null);
+  if (app.tenant && !caller?.tenants.includes(app.tenant)) notice = `You no longer have a role in the tenant ${app.tenant}, or it was deleted. Ask an admin for a role there.`;
   location.replace("#/");
 });
 // A draft was continued or discarded, which changes the page even at the same path.

@@ -17,6 +17,7 @@ mod drain;
 mod editor;
 mod fallback;
 mod forms;
+mod franchise;
 mod gitops;
 mod holds;
 mod infrastructure;

@@ -117,7 +117,7 @@ function changeLimit(binding) {
       const people = [provider && `--provider=${provider}`, ...pairs(claims).map((pair) => `--claim=${pair}`)];
       return {
         calls: [step("RoleBindings/Apply", { role_binding: { resource: meta.resource, provider: provider || undefined, claims, limited: limit.limited } })],
-        command: muster("role", "bind", meta.name, roles.map(roleWord).join(","), `--tenant=${tenant}`, ...people, ...limit.flags),
+        command: muster("role", "bind", meta.name, ...roles.map(roleWord), `--tenant=${tenant}`, ...people, ...limit.flags),
       };
     },
   });

@@ -22,10 +22,11 @@ const METHOD = "Alerts/Silence";
 const LASTING = "Notifiers/Test";
 const SCOPES = /** @type {const} */ (["region", "site", "cluster", "host", "deployment"]);
 
-/** @param {{alert?: string, incident?: v1.AlertIncident}} [clicked] The key of an alert, perhaps with one of its incidents. */
-export function silence({ alert = "", incident } = {}) {
+/** @param {{alert?: string, incident?: v1.AlertIncident}} [start] The key of an alert, perhaps with one of its incidents. */
+export function silence({ alert = "", incident: clicked } = {}) {
   // Support's silences end within a day, and a limited one names a place of the caller.
   const [isBrief, needsPlace] = [!may(LASTING), caller().limited_methods?.includes(METHOD)];
+  const incident = needsPlace ? undefined : clicked;
   const values = {
     alert: incident ? "" : alert,
     cases: "",
