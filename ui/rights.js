@@ -46,6 +46,9 @@ export const may = (method) => caller().methods.includes(method);
 /** Whether the caller sees only some clusters or deployments of the tenant. */
 export const isLimited = () => Boolean(caller().limits?.length);
 
+/** Whether the caller may use a method only within a limit. @param {Method} method */
+export const isLimitedIn = (method) => Boolean(caller().limited_methods?.includes(method));
+
 /**
  * Whether the page at an address works for the caller. A page that names no method needs the configuration of the whole tenant.
  * The methods in another tenant are unknown until it is opened.

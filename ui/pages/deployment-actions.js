@@ -6,6 +6,7 @@ import { action, afterLoading, empty, fileDiffs } from "../parts/basics.js";
 import { field, tick } from "../parts/fields.js";
 import { offer, patch, propose, step } from "../parts/plan.js";
 import { muster } from "../text.js";
+import { isLimitedIn } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Method, RequestOf} from "../api.js" */
@@ -30,8 +31,10 @@ export function rollBack({ meta: { name, resource } }, { generations, rollback_t
     done: () => values.with_data && "The rollback has begun. The tab Volumes shows the restores.",
     fields: () => [
       field("To generation", values, "to", { choices, note: !values.to && "No earlier generation with other settings is known to work." }),
-      tick("Also restore the targets of that generation", values, "with_targets"),
-      tick("Also restore the data from before the update", values, "with_data"),
+      !isLimitedIn("Deployments/Rollback") && [
+        tick("Also restore the targets of that generation", values, "with_targets"),
+        tick("Also restore the data from before the update", values, "with_data"),
+      ],
       field("Reason", values, "reason"),
     ],
     change: () =>

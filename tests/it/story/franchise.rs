@@ -8,6 +8,11 @@ use super::{
 };
 use tests::until;
 
+/// Whether the id of a process follows that of the guard.
+fn is_running(ids: &str) -> bool {
+    ids.split_once(' ').is_some_and(|(_, own)| own.contains(|letter: char| letter.is_ascii_digit()))
+}
+
 #[test]
 fn franchisee_sees_only_their_shops_and_restarts_a_till() {
     if !browser::require(&[]) {
@@ -33,7 +38,8 @@ fn franchisee_sees_only_their_shops_and_restarts_a_till() {
     until("one till has a new process", 60, || {
         let now = pids(&cluster);
         let kept = now[0].iter().filter(|process| before[0].contains(process)).count();
-        now[0].len() == before[0].len() && kept + 1 == before[0].len()
+        let running = now[0].iter().filter(|process| is_running(process)).count();
+        running == before[0].len() && kept + 1 == running
     });
     assert_eq!(pids(&cluster)[1], before[1], "the other shop keeps its processes");
 }

@@ -1,7 +1,7 @@
 // The silences, and the form that creates one.
 
 import { call, details } from "../../api.js";
-import { app, caller, definePage, link, reloadSoon, toast } from "../../app.js";
+import { app, definePage, link, reloadSoon, toast } from "../../app.js";
 import { h } from "../../dom.js";
 import { action, empty, head, icon, labels, state } from "../../parts/basics.js";
 import { field, tick } from "../../parts/fields.js";
@@ -10,7 +10,7 @@ import { propose, step } from "../../parts/plan.js";
 import { parseSelector } from "../../parts/selector.js";
 import { clock, list, muster, pairs, sentence, some } from "../../text.js";
 import { searchable } from "../tasks.js";
-import { may } from "../../rights.js";
+import { isLimitedIn, may } from "../../rights.js";
 
 /** @import * as v1 from "../../v1.js" */
 /** @import {Column} from "../../parts/basics.js" */
@@ -25,7 +25,7 @@ const SCOPES = /** @type {const} */ (["region", "site", "cluster", "host", "depl
 /** @param {{alert?: string, incident?: v1.AlertIncident}} [start] The key of an alert, perhaps with one of its incidents. */
 export function silence({ alert = "", incident: clicked } = {}) {
   // Support's silences end within a day, and a limited one names a place of the caller.
-  const [isBrief, needsPlace] = [!may(LASTING), caller().limited_methods?.includes(METHOD)];
+  const [isBrief, needsPlace] = [!may(LASTING), isLimitedIn(METHOD)];
   const incident = needsPlace ? undefined : clicked;
   const values = {
     alert: incident ? "" : alert,
