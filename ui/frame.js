@@ -6,9 +6,9 @@ import { h } from "./dom.js";
 import { draftsView } from "./drafts.js";
 import { empty, head, icon, problem, segments } from "./parts/basics.js";
 import { menuEntries, openSearch } from "./parts/search.js";
-import { clock, number, sum } from "./text.js";
-import { isLimited, mayOpen } from "./rights.js";
 import { limitText } from "./parts/selector.js";
+import { isLimited, mayOpen } from "./rights.js";
+import { clock, number, sum } from "./text.js";
 
 /** @import {Failure} from "./api.js" */
 /** @import {Page} from "./app.js" */
@@ -117,7 +117,12 @@ function chooseTenant() {
   /** @param {string} name */
   const entry = (name) => h("li", null, h("a", { href: `#/${name}/`, onclick: closeDialog }, name, name === app.tenant && h("span.end.note", null, "current")));
   openDialog("Tenants", () =>
-    h("ul.menu-list", null, caller().tenants.map(entry), mayOpen(link("access")) && h("li", null, h("a.dim", { href: link("access"), onclick: closeDialog }, "Manage tenants"))),
+    h(
+      "ul.menu-list",
+      null,
+      caller().tenants.map(entry),
+      mayOpen(link("access")) && h("li", null, h("a.dim", { href: link("access"), onclick: closeDialog }, "Manage tenants")),
+    ),
   );
 }
 

@@ -7,10 +7,10 @@ import { enterPage, isDraft, leavePage, movePage, replanPage } from "./drafts.js
 import { frame } from "./frame.js";
 import { connect } from "./live.js";
 import { openSearch } from "./parts/search.js";
+import { mayOpen } from "./rights.js";
 import { pageAt } from "./routes.js";
 import { signInForm, signInFromAddress } from "./sign-in.js";
 import { sentence } from "./text.js";
-import { mayOpen } from "./rights.js";
 
 /** @import {Failure} from "./api.js" */
 /** @import {Page} from "./app.js" */
@@ -174,7 +174,8 @@ addEventListener("hashchange", navigate);
 // The role or the tenant is gone, or the role has got a limit.
 addEventListener("denied", async () => {
   const caller = await call("Callers/Get").catch(() => null);
-  if (app.tenant && !caller?.tenants.includes(app.tenant)) notice = `You no longer have a role in the tenant ${app.tenant}, or it was deleted. Ask an admin for a role there.`;
+  if (app.tenant && !caller?.tenants.includes(app.tenant))
+    notice = `You no longer have a role in the tenant ${app.tenant}, or it was deleted. Ask an admin for a role there.`;
   location.replace("#/");
 });
 // A draft was continued or discarded, which changes the page even at the same path.

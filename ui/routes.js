@@ -2,6 +2,7 @@
 
 import { app } from "./app.js";
 import { h } from "./dom.js";
+import { permissions } from "./pages/access/permissions.js";
 import { access } from "./pages/access.js";
 import { activity, logs } from "./pages/activity.js";
 import { alerts } from "./pages/alerting/alerts.js";
@@ -32,7 +33,6 @@ import { secrets } from "./pages/secrets.js";
 import { task, tasks } from "./pages/tasks.js";
 import { terminal } from "./pages/terminal.js";
 import { empty, head } from "./parts/basics.js";
-import { permissions } from "./pages/access/permissions.js";
 
 /** @import {Page} from "./app.js" */
 

@@ -6,12 +6,12 @@ import { h } from "../dom.js";
 import { action, card, empty, head, icon, table } from "../parts/basics.js";
 import { field } from "../parts/fields.js";
 import { create, propose } from "../parts/plan.js";
+import { may } from "../rights.js";
 import { muster } from "../text.js";
 import { BINDINGS, grant, roleWord } from "./access/bindings.js";
 import { MANAGE, PROVIDERS, providerForm } from "./access/providers.js";
 import { createToken, TOKENS } from "./access/tokens.js";
 import { deleteButton } from "./registry.js";
-import { may } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Method} from "../api.js" */

@@ -5,8 +5,8 @@ import { link, openDialog, resource as resourceOf } from "../app.js";
 import { action, afterLoading, empty, fileDiffs } from "../parts/basics.js";
 import { field, tick } from "../parts/fields.js";
 import { offer, patch, propose, step } from "../parts/plan.js";
-import { muster } from "../text.js";
 import { isLimitedIn } from "../rights.js";
+import { muster } from "../text.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Method, RequestOf} from "../api.js" */

@@ -11,6 +11,7 @@ import { authorLink, resourceLink } from "../parts/names.js";
 import { servicesView } from "../parts/services.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
+import { may } from "../rights.js";
 import { author, clock, count, defused, duration, number, sentence, sourceOf, span, sum } from "../text.js";
 import { fileChangesButton, more, pause, promote, retry, rollBack, rollBackButton } from "./deployment-actions.js";
 import { pin, pinsView } from "./deployment-pins.js";
@@ -18,7 +19,6 @@ import { managedNotice } from "./git/managed.js";
 import { allowButton } from "./infrastructure.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
 import { siteValues } from "./site-values.js";
-import { may } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Child} from "../dom.js" */

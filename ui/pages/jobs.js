@@ -12,9 +12,9 @@ import { Log } from "../parts/log.js";
 import { propose, step } from "../parts/plan.js";
 import { askedPod, isChart, Pods } from "../parts/pods.js";
 import { UsageHistory } from "../parts/usage/history.js";
+import { may } from "../rights.js";
 import { bytes, clock, count, muster, pairs } from "../text.js";
 import { terminalButton } from "./terminal.js";
-import { may } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Column} from "../parts/basics.js" */

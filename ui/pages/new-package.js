@@ -8,8 +8,8 @@ import { head } from "../parts/basics.js";
 import { choicesOf, editor, field, section, tick } from "../parts/fields.js";
 import { imageName, tagOf } from "../parts/image.js";
 import { propose, step } from "../parts/plan.js";
-import { applying, invalid, unique, yaml } from "../text.js";
 import { obstacle } from "../rights.js";
+import { applying, invalid, unique, yaml } from "../text.js";
 
 /** @typedef {{name: string, driver: string, image: string, replicas: string}} ApplicationForm */
 /** @typedef {{name?: string, type: string, description?: string, default?: string, mandatory?: boolean, secret?: boolean}} ParameterForm */

@@ -8,12 +8,12 @@ import { feed } from "../parts/events.js";
 import { chooser } from "../parts/fields.js";
 import { openCluster } from "../parts/list.js";
 import { named } from "../parts/world.js";
+import { callIfAllowed, isLimited, mayOpen } from "../rights.js";
 import { age, clock, count, number, sum } from "../text.js";
 import { confirmButton, RESTORED } from "./access/tokens.js";
 import { rollBackButton } from "./deployment-actions.js";
 import { addHosts } from "./hosts.js";
 import { allowButton } from "./infrastructure.js";
-import { callIfAllowed, isLimited, mayOpen } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 
@@ -63,11 +63,12 @@ function view(summary, events) {
           summary.updates.length > 2 && h("span.dim", null, summary.updates.length),
           summary.updates.length ? h("div.updates.capped", null, summary.updates.map(update)) : h("p.pad.dim", null, "No update is under way."),
         ),
-        events && card(
-          "Recent changes",
-          h("a.end.note", { href: link("activity") }, "All activity"),
-          events.length ? feed(events.slice(0, 5), true) : h("p.pad.dim", null, "No recent changes."),
-        ),
+        events &&
+          card(
+            "Recent changes",
+            h("a.end.note", { href: link("activity") }, "All activity"),
+            events.length ? feed(events.slice(0, 5), true) : h("p.pad.dim", null, "No recent changes."),
+          ),
       ),
     ),
     fleet(summary, total),
@@ -196,7 +197,11 @@ function fleet({ groups, group_by, group_keys, clusters, hosts, kinds }, total) 
   const grouping = Object.keys(keys).length > 0 && chooser("Group by", { ...keys, "-": "not grouped" }, group_by || "-", (by) => narrow({ by }));
   return card(
     "Fleet",
-    [grouping, kinds?.includes("sites") && mayOpen(link("sites")) && h("a.note.link", { href: link("sites") }, "World map"), legend(clusters, (health) => link("clusters", { health }))],
+    [
+      grouping,
+      kinds?.includes("sites") && mayOpen(link("sites")) && h("a.note.link", { href: link("sites") }, "World map"),
+      legend(clusters, (health) => link("clusters", { health })),
+    ],
     h("div.map", { class: groups.length === 1 && "single" }, groups.map(group)),
   );
 }

@@ -7,9 +7,9 @@ import { action, card, empty, facts, head, problem, table } from "../parts/basic
 import { field, tick } from "../parts/fields.js";
 import { listView, loadList } from "../parts/list.js";
 import { propose, step } from "../parts/plan.js";
+import { obstacle } from "../rights.js";
 import { age, bytes, moment, muster, sentence, some } from "../text.js";
 import { volumeActions } from "./jobs.js";
-import { obstacle } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Failure} from "../api.js" */

@@ -3,10 +3,10 @@
 import { details, download } from "../api.js";
 import { app, asked, link, toast } from "../app.js";
 import { h } from "../dom.js";
+import { isLimited, may, mayOpen, obstacle } from "../rights.js";
 import { capital, defused, number, pairs, sentence, sum } from "../text.js";
 import { withoutFlags } from "../wording.js";
 import { withImageNames } from "./image.js";
-import { isLimited, may, mayOpen, obstacle } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {DownloadMethod, ErrorText, Method, RequestOf} from "../api.js" */

@@ -3,11 +3,11 @@
 import { call } from "../api.js";
 import { app } from "../app.js";
 import { h } from "../dom.js";
+import { may } from "../rights.js";
 import { author, clock, count, defused } from "../text.js";
 import { diff } from "./basics.js";
 import { Lazy } from "./lazy.js";
 import { authorLink, resourceLink } from "./names.js";
-import { may } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 

@@ -3,11 +3,11 @@
 import { ApiError, call } from "../api.js";
 import { app, asked, here, link, narrow, reloadSoon } from "../app.js";
 import { h } from "../dom.js";
+import { callIfAllowed } from "../rights.js";
 import { age, count, number } from "../text.js";
 import { empty, HEALTH, icon, labels, legend, problem, state, table } from "./basics.js";
 import { chooser } from "./fields.js";
 import { hasUsage, usageColumns, usageNotes, usageOrders } from "./usage/columns.js";
-import { callIfAllowed } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Failure, RequestOf} from "../api.js" */

@@ -4,12 +4,12 @@ import { ApiError, call, details, json, requestId } from "../api.js";
 import { app, closeDialog, openDialog, toast } from "../app.js";
 import { h } from "../dom.js";
 import { finishDraft } from "../drafts.js";
+import { obstacle } from "../rights.js";
 import { count, number, sentence, some } from "../text.js";
 import { withoutFlags } from "../wording.js";
 import { command, diff, fileDiffs, mark, problem } from "./basics.js";
 import { field } from "./fields.js";
 import { removalsOf, reportsOf, reportView } from "./report.js";
-import { obstacle } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {Failure, Method, MethodWith, RequestOf} from "../api.js" */

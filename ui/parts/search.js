@@ -3,9 +3,9 @@
 import { call, details } from "../api.js";
 import { app, caller, closeDialog, link, openDialog } from "../app.js";
 import { h } from "../dom.js";
+import { mayOpen } from "../rights.js";
 import { HEALTH, icon, mark } from "./basics.js";
 import { field } from "./fields.js";
-import { mayOpen } from "../rights.js";
 
 /** @import * as v1 from "../v1.js" */
 

@@ -67,7 +67,8 @@ export function grant(tenants, providers, bindings) {
     field("Claim", claim, "name", { required: true, error: isRepeated(claim) ? "Grant the role once for each value." : undefined }),
     field("Value", claim, "value", { required: true }),
   ];
-  const presentLimit = () => bindings.filter(({ meta, tenant }) => meta.name === values.name && tenant === values.tenant).map((own) => limitText(limitOf(own)))[0];
+  const presentLimit = () =>
+    bindings.filter(({ meta, tenant }) => meta.name === values.name && tenant === values.tenant).map((own) => limitText(limitOf(own)))[0];
   propose({
     title: "Grant a role",
     label: "Grant",

@@ -4,10 +4,10 @@ import { call } from "../../api.js";
 import { app, asked, definePage, here, link, narrow, reloadSoon } from "../../app.js";
 import { h } from "../../dom.js";
 import { action, empty, HEALTH, head, icon, mark, segments } from "../../parts/basics.js";
+import { mayOpen } from "../../rights.js";
 import { age, capital, clock, count, number, sentence, some } from "../../text.js";
 import { pageOf, sharedLabels } from "../overview.js";
 import { silence } from "./silences.js";
-import { mayOpen } from "../../rights.js";
 
 /** @import * as v1 from "../../v1.js" */
 
@@ -129,7 +129,10 @@ export const alerts = () =>
           : empty("No alerts.", "Failing jobs, lost sites and problems of hosts appear here, and stay for a day after they are resolved.");
       const isGone = asked("incident") && !asked("state") && !rows.some((row) => row.incidents?.some(({ id }) => id === asked("incident")));
       return [
-        head("Alerts", { text: "One alert for each cause. Its cases that begin together are one incident, and one message.", actions: !mayOpen(link("silences")) && action("Create a silence", "Alerts/Silence", () => silence()) }),
+        head("Alerts", {
+          text: "One alert for each cause. Its cases that begin together are one incident, and one message.",
+          actions: !mayOpen(link("silences")) && action("Create a silence", "Alerts/Silence", () => silence()),
+        }),
         seesNotifiers() && warnings(notifiers),
         isGone && h("p.alert", null, icon("bell"), "The incident of this link is no longer listed. Resolved ones stay for a day."),
         h(

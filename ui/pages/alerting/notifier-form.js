@@ -9,9 +9,9 @@ import { getObject } from "../../parts/objects.js";
 import { propose, step } from "../../parts/plan.js";
 import { merged, Seen } from "../../parts/seen.js";
 import { parseSelector } from "../../parts/selector.js";
+import { may } from "../../rights.js";
 import { applying, invalid, list, muster, pairs, span, yaml } from "../../text.js";
 import { creating } from "../tasks.js";
-import { may } from "../../rights.js";
 
 /** @import * as v1 from "../../v1.js" */
 /** @import {Objects} from "../../parts/objects.js" */

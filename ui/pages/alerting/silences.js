@@ -8,9 +8,9 @@ import { field, tick } from "../../parts/fields.js";
 import { listObjects } from "../../parts/objects.js";
 import { propose, step } from "../../parts/plan.js";
 import { parseSelector } from "../../parts/selector.js";
+import { isLimitedIn, may } from "../../rights.js";
 import { clock, list, muster, pairs, sentence, some } from "../../text.js";
 import { searchable } from "../tasks.js";
-import { isLimitedIn, may } from "../../rights.js";
 
 /** @import * as v1 from "../../v1.js" */
 /** @import {Column} from "../../parts/basics.js" */
@@ -88,7 +88,10 @@ export function silence({ alert = "", incident: clicked } = {}) {
         "div.fields",
         null,
         !incident && scope(),
-        field("Duration", values, "duration", { required: !values.window, note: isBrief ? "Such as 90m, and at most 1d." : "Such as 90m or 3d. With a window it may be empty." }),
+        field("Duration", values, "duration", {
+          required: !values.window,
+          note: isBrief ? "Such as 90m, and at most 1d." : "Such as 90m or 3d. With a window it may be empty.",
+        }),
         !isBrief && field("Only during the window", values, "window", { placeholder: "at any time" }),
         field("Reason", values, "reason", { required: true, wide: true, note: isOfControl() && "The viewers of this tenant see the silence and its reason." }),
       ),

@@ -5,8 +5,8 @@ import { app, link } from "../../app.js";
 import { h } from "../../dom.js";
 import { icon } from "../../parts/basics.js";
 import { Lazy } from "../../parts/lazy.js";
-import { author, clock, defused } from "../../text.js";
 import { may } from "../../rights.js";
+import { author, clock, defused } from "../../text.js";
 
 /** @import * as v1 from "../../v1.js" */
 
@@ -36,7 +36,8 @@ export function managedNotice() {
   /** @param {v1.Meta} meta */
   return ({ resource, spec_revision }) => {
     const { tenant, summary } = app;
-    const own = may("GitSources/List") && summary?.kinds?.includes("gitsources") && found.get(resource, String(spec_revision), () => managerOf(tenant, resource));
+    const own =
+      may("GitSources/List") && summary?.kinds?.includes("gitsources") && found.get(resource, String(spec_revision), () => managerOf(tenant, resource));
     if (!own) return null;
     const { source, file, drift } = own;
     return h(

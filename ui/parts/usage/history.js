@@ -3,11 +3,11 @@
 import { call, details } from "../../api.js";
 import { app, asked, narrow } from "../../app.js";
 import { h } from "../../dom.js";
+import { may } from "../../rights.js";
 import { count, duration, number, sentence, UNITS } from "../../text.js";
 import { card, empty, mark, segments } from "../basics.js";
 import { METRICS, Plot, shape } from "./plot.js";
 import { MARKS, Timeline } from "./timeline.js";
-import { may } from "../../rights.js";
 
 /** @import * as v1 from "../../v1.js" */
 /** @import {Failure} from "../../api.js" */
