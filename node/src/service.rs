@@ -26,6 +26,7 @@ pub(crate) mod infrastructure;
 pub(crate) mod inspect;
 pub(crate) mod jobs;
 pub(crate) mod join;
+mod limited;
 pub(crate) mod logs;
 pub(crate) mod nodes;
 pub(crate) mod notifiers;
@@ -324,10 +325,14 @@ impl ResourceApi {
         mut wanted: PageRequest<'_>,
         consistency: Consistency,
     ) -> Result<PageStart, Status> {
+        // The cached forks are whole states, so each page of a limited caller shows the present.
+        if self.context.limits_of(call).is_some() {
+            return PageStart::unshared(&wanted, self.context.fork_for(call, consistency).await?.0);
+        }
         if let Consistency::At(moment) = consistency {
             wanted.filter = format!("{} {moment:?}", wanted.filter);
             let state = self.context.state_at(call, moment, wanted.revision()?).await?;
-            return PageStart::in_the_past(&wanted, state);
+            return PageStart::unshared(&wanted, state);
         }
         let again = |revision| {
             let ledger = &self.context.ledger;

@@ -207,7 +207,7 @@ pub(super) async fn list(session: &Session, key: Option<&str>) -> Result<(), Fai
     if total > listed {
         printer.say(&format!("only the first {listed} of {total} alerts were read"));
     }
-    if found.notifiers.is_empty() {
+    if found.notifiers.is_empty() && !found.limited {
         printer.say("the tenant has no notifier, so nobody is told; see `muster explain notifier`");
     }
     for notifier in found.notifiers.iter().filter(|notifier| !notifier.error.is_empty()) {

@@ -7,6 +7,7 @@ use crate::{
     command::{
         Session, apply, get,
         patch::Patch,
+        print_outcome,
         wait::{Awaited, Poll, WaitFlag},
     },
     failure::Failure,
@@ -111,11 +112,39 @@ pub(super) async fn restart(
     if let Some(name) = job::name_in(&arguments.name) {
         return job::restart(session, name, arguments).await.map(|()| ExitCode::SUCCESS);
     }
-    let change = (WaitGoal::Restart, count_restart(session, arguments).await?);
+    let revision = if !arguments.now && is_support(session).await? {
+        restart_running(session, arguments).await?
+    } else {
+        count_restart(session, arguments).await?
+    };
+    let change = (WaitGoal::Restart, revision);
     let Some(span) = arguments.wait.filter(|_| !session.dry_run) else {
         return Ok(ExitCode::SUCCESS);
     };
     Awaited::named(session, &arguments.name, change).await?.show_once_done(session, span).await
+}
+
+/// Whether the caller may restart jobs, but not count a restart in the spec.
+async fn is_support(session: &Session) -> Result<bool, Failure> {
+    let request = v1::GetCallerRequest { tenant: session.client.tenant().await? };
+    let caller = session.client.call(rpc::callers::Get, request).await?;
+    Ok(caller.methods.iter().any(|method| method == "Jobs/Restart")
+        && !caller.roles().any(|role| matches!(role, v1::Role::Operator | v1::Role::Admin)))
+}
+
+/// Restarts the running versions on the caller's clusters. Returns the revision of the change.
+async fn restart_running(session: &Session, arguments: &RestartArguments) -> Result<u64, Failure> {
+    let (kind, name) = (ResourceKind::Deployment, &arguments.name);
+    let request = v1::RestartJobRequest {
+        resource: kind.resource(&session.client.tenant().await?, name)?,
+        cluster: arguments.cluster.clone(),
+        application: arguments.app.clone(),
+        validate_only: session.dry_run,
+        request_id: request_id()?,
+    };
+    let answer = session.client.change(rpc::jobs::Restart, request).await;
+    let revision = answer.as_ref().map_or(0, |outcome| outcome.revision);
+    print_outcome(session, kind, name, answer, "restarted").await.map(|()| revision)
 }
 
 /// Returns the revision of the change.

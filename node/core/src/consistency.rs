@@ -9,7 +9,7 @@ use crate::{
 };
 use api::{reason::bad_field, v1};
 use consensus::{Error, Ledger};
-use model::{Revision, State, Timestamp};
+use model::{Class, Revision, State, Timestamp};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
@@ -91,19 +91,25 @@ fn consistency(stale: bool, at_least: u64, at: &str) -> Result<Consistency, Stat
 }
 
 impl NodeContext {
-    /// A fork with the requested consistency, and its time.
+    /// A fork with the requested consistency, and its time. A limited caller gets a narrowed one, and not the past.
     pub async fn fork_for<T>(
         &self,
         call: &AuthorizedCall<T>,
         asked: Consistency,
     ) -> Result<(State, Timestamp), Status> {
         if let Consistency::At(moment) = asked {
+            if self.limits_of(call).is_some() {
+                let message = "caller's role is limited, so it cannot read the past";
+                let (class, code) = (Class::PermissionDenied, grpc_status::ROLE);
+                let denied = grpc_status::rejection(class, code, message, "leave out at");
+                return Err(rejected(denied.at("at")));
+            }
             let state = Box::pin(self.state_at(call, moment, None)).await?;
             let time = state.globals.time;
             return Ok((state, time));
         }
         self.ensure_consistency(asked, call.deadline).await?;
-        Ok(self.fork())
+        self.visible_to(call).await
     }
 
     /// Waits for the requested consistency, for a list that looks at the caller's roles before its rows. Returns the

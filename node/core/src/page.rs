@@ -73,11 +73,11 @@ impl PageRequest<'_> {
 }
 
 impl PageStart {
-    /// Begins a page of an earlier state. That has only the jobs of one tenant, so it must not serve other lists.
+    /// Begins a page of an earlier or a narrowed state. That lacks rows, so it must not serve other lists.
     ///
     /// # Errors
     /// INVALID_ARGUMENT for an invalid token or number of rows.
-    pub fn in_the_past(wanted: &PageRequest<'_>, state: State) -> Result<Self, Status> {
+    pub fn unshared(wanted: &PageRequest<'_>, state: State) -> Result<Self, Status> {
         let ParsedPage { size: rows, after } = read(wanted)?;
         let after = after.map(|cursor| key_of(&cursor.resource)).transpose();
         let after = after.map_err(rejected)?;

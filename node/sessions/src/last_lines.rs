@@ -59,6 +59,10 @@ impl<'a> FailureKey<'a> {
             return false;
         }
         let Some(key) = self.job_in(tenant) else { return false };
+        let part = || format!("{}/{}", key.deployment, key.cluster);
+        if !asked.within.is_empty() && asked.within.binary_search(&part()).is_err() {
+            return false;
+        }
         let Some(row) = deployment_of(state, &key, self.spec_revision) else { return false };
         (!asked.newest_spec || row.workload_revision == self.spec_revision)
             && (!asked.production

@@ -87,6 +87,7 @@ pub(crate) fn list(
         total,
         notifiers: notifiers.iter().map(|(name, _)| health_of(view, name)).collect(),
         revision: state.globals.revision.0,
+        limited: false,
     })
 }
 

@@ -1,6 +1,8 @@
 //! Lists alerts, and creates silences that begin now.
 
-use super::{ResourceApi, WriteOptions, fleet::Fleet, tenant_of};
+mod support;
+
+use super::{ResourceApi, WriteOptions, fleet::Fleet, limited::is_operator, tenant_of};
 use crate::alerts::list::{list, present_cases};
 use api::{
     convert::alert::requested_silence,
@@ -14,10 +16,11 @@ use model::{
 use node_core::rows::unknown;
 use node_fleet::FleetView;
 use std::collections::BTreeSet;
+use support::Support;
 use tonic::{Request, Response, Status};
 
 /// Characters of a place in the name of its silence.
-const PLACE_MAX: usize = 40;
+const PLACE_MAX: usize = 36;
 /// The first parts of keys whose second part is a deployment.
 const DEPLOYMENT_KEYS: [&str; 11] = [
     "data",
@@ -58,16 +61,16 @@ impl Service for Alerts {
         &self,
         request: Request<v1::ListAlertsRequest>,
     ) -> Result<Response<v1::ListAlertsResponse>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let asked = call.request.clone();
         let control = self.0.context.control_problems_for(&call.caller);
-        let listed = self.1.look_within(
-            &call.request.tenant,
-            self.0.context.limits_of(&call),
-            call.deadline,
-            move |view, _| list(FleetView { control: control.as_ref(), ..view }, &asked),
-        );
-        listed.await.map(Response::new)
+        let limits = self.0.context.limits_of(&call);
+        let limited = limits.is_some();
+        let listed =
+            self.1.look_within(&call.request.tenant, limits, call.deadline, move |view, _| {
+                list(FleetView { control: control.as_ref(), ..view }, &asked)
+            });
+        Ok(Response::new(v1::ListAlertsResponse { limited, ..listed.await? }))
     }
 
     async fn silence(
@@ -75,24 +78,26 @@ impl Service for Alerts {
         request: Request<v1::SilenceRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
         let context = &self.0.context;
-        let call = context.granted_in_tenant(request).await?;
+        let call = context.granted_within_limits(request).await?;
         context.linearize(call.deadline).await?;
         let mut suffix = [0; 3];
         context.entropy.fill(&mut suffix).map_err(|error| Status::internal(error.to_string()))?;
         let mut asked = call.request.clone();
         if asked.present || !asked.incident.is_empty() {
             let control = context.control_problems_for(&call.caller);
-            let completed = self.1.look_within(
-                &call.request.tenant,
-                self.0.context.limits_of(&call),
-                call.deadline,
-                move |view, _| with_cases(FleetView { control: control.as_ref(), ..view }, asked),
-            );
+            let (tenant, limits) = (&call.request.tenant, context.limits_of(&call));
+            let completed = self.1.look_within(tenant, limits, call.deadline, move |view, _| {
+                with_cases(FleetView { control: control.as_ref(), ..view }, asked)
+            });
             asked = Box::pin(completed).await?;
         }
-        let (state, now) = context.fork();
-        let command = command(&state, &asked, now, &hex::encode(suffix));
-        drop(state);
+        let command = {
+            let (state, now) = context.visible_to(&call).await?;
+            let (whole, _) = context.fork();
+            let support = (!is_operator(context, &call))
+                .then(|| Support::new(context, &whole, &call.caller, call.limits(&whole)));
+            command(&state, &asked, now, &hex::encode(suffix), support.as_ref())
+        };
         let v1::SilenceRequest { validate_only, request_id, .. } = &call.request;
         let options = WriteOptions { validate_only: *validate_only, request_id };
         self.0.changed(&call, command, options).await
@@ -149,8 +154,9 @@ fn command(
     asked: &v1::SilenceRequest,
     now: Timestamp,
     suffix: &str,
+    support: Option<&Support<'_>>,
 ) -> Result<Command, Rejection> {
-    let (tenant, silence) = (tenant_of(state, &asked.tenant)?, requested_silence(asked, now)?);
+    let (tenant, mut silence) = (tenant_of(state, &asked.tenant)?, requested_silence(asked, now)?);
     if let Some((field, key)) = missing_place(state, &tenant, &silence) {
         return Err(Rejection { field: format!("spec.{field}"), ..unknown(&key) });
     }
@@ -159,9 +165,16 @@ fn command(
         check_cases(state, &tenant, &silence)?;
     }
     let is_new = asked.name.is_empty();
-    let name = if is_new { format!("{}-{suffix}", subject(&silence)) } else { asked.name.clone() };
+    let mut name =
+        if is_new { format!("{}-{suffix}", subject(&silence)) } else { asked.name.clone() };
+    if let Some(support) = support {
+        name = support.name(name);
+    }
     let name =
         Name::new(&name).map_err(|bad| bad_field("name", bad, "write a name such as dry-dock"))?;
+    if let Some(support) = support {
+        support.check(state, (&tenant, &name), &mut silence, now)?;
+    }
     let (labels, annotations) = Default::default();
     let draft = Draft { name, labels, annotations, if_revision: is_new.then_some(Revision(0)) };
     Ok(Command::ApplyObject { tenant, draft, spec: Box::new(ObjectSpec::Silence(silence)) })

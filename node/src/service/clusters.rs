@@ -22,7 +22,7 @@ fn add_health<'a>(view: FleetView<'a>, row: &'a model::Cluster, message: &mut v1
 #[tonic::async_trait]
 impl Service for Clusters {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Cluster>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         match self.0.get_with_state(&call, v1::Kind::Cluster).await? {
             (Resource::Cluster(mut found), state, now) => {
                 if let Ok(Key::Cluster(tenant, name)) =
@@ -44,7 +44,7 @@ impl Service for Clusters {
         &self,
         request: Request<v1::ListRequest>,
     ) -> Result<Response<v1::ListClustersResponse>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let (asked, now) = (call.request.clone(), self.0.context.clock.now());
         let (wanted, consistency) = (page_request("clusters", &call.request), asked.consistency()?);
         let page = self.0.list_in_fleet(&call, wanted, consistency, move |state, after| {

@@ -35,7 +35,7 @@ impl Service for Deployments {
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::Deployment>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let (found, state, now) = self.0.get_with_state(&call, v1::Kind::Deployment).await?;
         let Resource::Deployment(mut found) = found else {
             return Err(Status::internal("unexpected kind of resource"));
@@ -64,7 +64,7 @@ impl Service for Deployments {
         &self,
         request: Request<v1::ListRequest>,
     ) -> Result<Response<v1::ListDeploymentsResponse>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let (asked, now) = (call.request.clone(), self.0.context.clock.now());
         let (wanted, consistency) =
             (page_request("deployments", &call.request), asked.consistency()?);
@@ -96,7 +96,7 @@ impl Service for Deployments {
         &self,
         request: Request<v1::ListDeploymentClustersRequest>,
     ) -> Result<Response<v1::ListDeploymentClustersResponse>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let v1::ListDeploymentClustersRequest { resource, page_size, page_token, .. } =
             &call.request;
         let filter = format!("deployment_clusters {resource}");

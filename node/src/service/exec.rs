@@ -38,7 +38,7 @@ impl Service for Exec {
         &self,
         request: Request<Streaming<v1::PortForwardInput>>,
     ) -> Result<Response<Self::TunnelStream>, Status> {
-        let (call, further) = self.0.context().granted_by_first(request).await?;
+        let (call, further) = self.0.context().granted_by_first_within_limits(request).await?;
         let target = forward::device_target(&call.request)?;
         Box::pin(forward::open(&self.0, (call, further), target)).await.map(Response::new)
     }

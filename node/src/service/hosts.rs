@@ -102,7 +102,7 @@ impl Hosts {
 #[tonic::async_trait]
 impl Service for Hosts {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Host>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         match self.0.get(&call, v1::Kind::Host).await? {
             Resource::Host(mut found) => {
                 self.add_problems(&mut found, call.request.consistency()?);
@@ -116,7 +116,7 @@ impl Service for Hosts {
         &self,
         request: Request<v1::ListRequest>,
     ) -> Result<Response<v1::ListHostsResponse>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let asked = call.request.clone();
         let (wanted, consistency) = (page_request("hosts", &call.request), asked.consistency()?);
         let page = self.0.list_in_fleet(&call, wanted, consistency, move |state, after| {

@@ -1,5 +1,7 @@
 //! Jobs of deployments, one row per partition.
 
+mod actions;
+
 use crate::service::{ResourceApi, Rows, WriteOptions, tenant_of};
 use api::{
     convert,
@@ -26,7 +28,7 @@ pub(crate) struct Jobs(pub(crate) ResourceApi);
 #[tonic::async_trait]
 impl Service for Jobs {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Job>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         match self.0.get_with_state(&call, v1::Kind::Job).await? {
             (Resource::Job(mut found), state, _) => {
                 let tenant = found.key.as_ref().and_then(|key| Name::new(&key.tenant).ok());
@@ -41,7 +43,7 @@ impl Service for Jobs {
         &self,
         request: Request<v1::ListJobsRequest>,
     ) -> Result<Response<v1::ListJobsResponse>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let asked = &call.request;
         let filter = Filter::read(asked).map_err(rejected)?;
         let wanted = PageRequest {
@@ -66,8 +68,8 @@ impl Service for Jobs {
         &self,
         request: Request<v1::RetryJobRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
-        let command = convert::command::retry_job(&call.request);
+        let call = self.0.context.granted_within_limits(request).await?;
+        let command = Ok(Box::pin(actions::retry(&self.0.context, &call)).await?);
         let v1::RetryJobRequest { validate_only, request_id, .. } = &call.request;
         self.0
             .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
@@ -78,8 +80,8 @@ impl Service for Jobs {
         &self,
         request: Request<v1::RestartJobRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
-        let command = convert::command::restart_job(&call.request);
+        let call = self.0.context.granted_within_limits(request).await?;
+        let command = Ok(Box::pin(actions::restart(&self.0.context, &call)).await?);
         let v1::RestartJobRequest { validate_only, request_id, .. } = &call.request;
         self.0
             .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })

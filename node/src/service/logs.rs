@@ -8,6 +8,7 @@ mod lines;
 pub(super) mod pods;
 mod resume;
 
+use super::limited::{narrowed, while_visible};
 use api::{
     BoxStream,
     log_search::LineFilter,
@@ -23,6 +24,7 @@ use node_core::{
     rows::{HostKey, node_of_agent, outdated_agent, unknown},
 };
 use node_sessions::Sessions;
+use std::sync::Arc;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -41,37 +43,55 @@ impl Service for Logs {
         request: Request<v1::ReadLogsRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let context = self.0.context();
-        let mut call = context.granted_in_tenant(request).await?;
+        let mut call = context.granted_within_limits(request).await?;
         let masked = needs_mask(context, &mut call);
         call.request.masked |= masked;
-        let chunks = self.search(call.request.clone(), call.deadline).await?;
-        Ok(Response::new(context.while_granted(&call, chunks)))
+        let (mut asked, call) = (call.request.clone(), Arc::new(call));
+        let key = api::convert::job::key_from_proto("job", asked.job.clone()).map_err(rejected)?;
+        if let Some(visible) = narrowed(context, &*call).await? {
+            let host = asked.host.as_deref();
+            let found = find(&visible, &key, host)
+                .or_else(|status| former_host(&visible, &key, host).ok_or(status));
+            let ((_, host), _) = found?;
+            asked.host = Some(host.to_string());
+        }
+        let chunks = self.search(asked, call.deadline).await?;
+        let chunks = while_visible(context, &call, Key::Job(key), chunks);
+        Ok(Response::new(context.while_granted(&*call, chunks)))
     }
 
     async fn read_lines(
         &self,
         request: Request<v1::ReadLinesRequest>,
     ) -> Result<Response<Self::ReadLinesStream>, Status> {
-        let mut call = self.0.context().granted_in_tenant(request).await?;
+        let mut call = self.0.context().granted_within_limits(request).await?;
         let masked = needs_mask(self.0.context(), &mut call);
-        let lines = lines::LogMerge::start(self.clone(), call.request.clone(), masked).await?;
-        let lines = self.1.counted(&call, &call.request.tenant, lines)?;
-        Ok(Response::new(self.0.context().while_granted(&call, lines)))
+        let (context, call) = (self.0.context(), Arc::new(call));
+        let mut lines = lines::LogMerge::start(self.clone(), call.clone(), masked).await?;
+        if let Some(target) = followed(&call.request) {
+            lines = while_visible(context, &call, target, lines);
+        }
+        let lines = self.1.counted(&*call, &call.request.tenant, lines)?;
+        Ok(Response::new(context.while_granted(&*call, lines)))
     }
 
     async fn list_last_lines(
         &self,
         request: Request<v1::ListLastLinesRequest>,
     ) -> Result<Response<v1::LastLinesList>, Status> {
-        let call = self.0.context().granted_in_tenant(request).await?;
-        self.last_lines(call.request.clone(), call.deadline).await.map(Response::new)
+        let call = self.0.context().granted_within_limits(request).await?;
+        Box::pin(self.last_lines(&call)).await.map(Response::new)
     }
 
     async fn list_pods(
         &self,
         request: Request<v1::ListPodsRequest>,
     ) -> Result<Response<v1::PodList>, Status> {
-        let call = self.0.context().granted_in_tenant(request).await?;
+        let call = self.0.context().granted_within_limits(request).await?;
+        if let Some(visible) = narrowed(self.0.context(), &call).await? {
+            let key = api::convert::job::key_from_proto("job", call.request.job.clone());
+            find(&visible, &key.map_err(rejected)?, None)?;
+        }
         Box::pin(pods::list(&self.0, call.request.clone(), call.deadline)).await.map(Response::new)
     }
 
@@ -123,6 +143,19 @@ impl Logs {
             context.ledger.read(|state| check_mask(state, &key, &host.1)).map_err(rejected)?;
         }
         resume::open(&self.0, host, node, asked).await
+    }
+}
+
+/// The deployment or cluster whose merged log a request follows.
+fn followed(asked: &v1::ReadLinesRequest) -> Option<Key> {
+    let tenant = Name::new(&asked.tenant).ok().filter(|_| asked.follow)?;
+    let mut parts = asked.job.iter().flat_map(|job| job.split('/'));
+    let deployment = parts.next().or(asked.deployment.as_deref());
+    let cluster = parts.next().or(asked.cluster.as_deref());
+    match [deployment, cluster].map(|text| Name::new(text?).ok()) {
+        [Some(name), Some(cluster)] => Some(Key::DeploymentCluster(tenant, name, cluster)),
+        [Some(name), None] => Some(Key::Deployment(tenant, name)),
+        [None, cluster] => Some(Key::Cluster(tenant, cluster?)),
     }
 }
 

@@ -7,7 +7,7 @@ use api::{
     selector::Selector,
     v1::{self, objects_server::Objects as Service, resource::Resource},
 };
-use model::{Key, Name, ObjectKind, ObjectSpec, State, Timestamp};
+use model::{Key, Name, ObjectKind, ObjectSpec, Role, State, Timestamp};
 use node_core::{
     consistency::ReadRequest,
     grpc_status,
@@ -72,9 +72,13 @@ impl Service for Objects {
         &self,
         request: Request<v1::ListObjectsRequest>,
     ) -> Result<Response<v1::ListObjectsResponse>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let v1::ListObjectsRequest { tenant, page_size, page_token, selector, .. } = &call.request;
         let kind = ObjectKind::of_plural(&call.request.kind).ok_or_else(not_simple)?;
+        if kind != ObjectKind::Silence && self.0.context.limits_of(&call).is_some() {
+            let denied = grpc_status::AccessError::Limited { needed: Role::Viewer };
+            return Err(call.denied(&self.0.context, grpc_status::of_denied(denied)));
+        }
         let filter = format!("{} {tenant} {selector}", kind.plural());
         let wanted = PageRequest { size: *page_size, token: page_token, filter };
         let (consistency, now) = (call.request.consistency()?, self.0.context.clock.now());

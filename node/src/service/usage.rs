@@ -1,10 +1,11 @@
 //! Reads histories of usage from agents, through the nodes that have their sessions. A host that cannot be asked gives
 //! a note instead of an error.
 
+mod limited;
 pub(crate) mod peers;
 mod sources;
 
-use super::fleet::Fleet;
+use super::{fleet::Fleet, limited::narrowed};
 use api::{
     convert::job::key_to_proto,
     v1::{self, usage_server::Usage as Service},
@@ -13,6 +14,7 @@ use consensus::Ledger;
 use futures::future::join_all;
 use model::{Contact, Key, Name, NodeId, Timestamp};
 use node_core::{
+    access::AuthorizedCall,
     grpc_status::rejected,
     limits::FairPool,
     rows::name_in,
@@ -69,8 +71,8 @@ impl Service for Usage {
         &self,
         request: Request<v1::UsageHistoryRequest>,
     ) -> Result<Response<v1::UsageHistory>, Status> {
-        let call = self.sessions.context().granted_in_tenant(request).await?;
-        Box::pin(self.history(&call.request, call.deadline)).await.map(Response::new)
+        let call = self.sessions.context().granted_within_limits(request).await?;
+        Box::pin(self.history(&call)).await.map(Response::new)
     }
 }
 
@@ -81,9 +83,9 @@ impl Usage {
 
     async fn history(
         &self,
-        asked: &v1::UsageHistoryRequest,
-        deadline: Instant,
+        call: &AuthorizedCall<v1::UsageHistoryRequest>,
     ) -> Result<v1::UsageHistory, Status> {
+        let (asked, deadline) = (&call.request, call.deadline);
         let key = api::resource::parse("resource", &asked.resource).map_err(rejected)?;
         let named = api::resource::tenant(&asked.resource).map(|name| name.to_string());
         let named = named.unwrap_or_default();
@@ -91,9 +93,10 @@ impl Usage {
         let _slot = self.slots.one_for(&tenant)?;
         let first = Window::of(asked, self.sessions.context().clock.now()).map_err(rejected)?;
         let (wanted, start) = (key.clone(), Timestamp(first.start));
+        let limits = self.sessions.context().limits_of(call);
         let sources = self
             .fleet
-            .look_within(&named, None, deadline, move |view, _| sources::of(view, &wanted, start))
+            .look_within(&named, limits, deadline, move |view, _| sources::of(view, &wanted, start))
             .await?;
         // The agents compare their clocks with this time, so it is read last.
         let window = Window::of(asked, self.sessions.context().clock.now()).map_err(rejected)?;
@@ -115,6 +118,11 @@ impl Usage {
             Some(host) => self.of_host(&query, host).await?,
             None => self.of_copies(&query, &key, &sources).await?,
         };
+        if let Key::Host(tenant, host) = &key
+            && let Some(visible) = narrowed(self.sessions.context(), call).await?
+        {
+            limited::narrow(&mut history, &visible, tenant, host);
+        }
         history.is_metered = sources.hosts.iter().any(|host| host.is_metered);
         history.notes.extend(sources.notes);
         Ok(history)

@@ -10,6 +10,7 @@ mod forward;
 mod full_disk;
 mod host_config;
 mod last_lines;
+mod limited;
 mod log_sinks;
 mod logs;
 mod metered;

@@ -43,8 +43,8 @@ async fn walk(
             break;
         }
         let event = match read(revision).await {
-            // The journals begin after this revision.
-            Err(failure) if is_gone(&failure) => break,
+            // The journals begin after this revision, or the caller's role is limited.
+            Err(failure) if is_gone(&failure) || failure.code == "PERMISSION_DENIED" => break,
             event => event?,
         };
         let (before, after) = (&event["previous"]["job"], &event["resource"]["job"]);

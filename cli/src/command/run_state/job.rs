@@ -33,6 +33,7 @@ pub(super) async fn restart(
         resource: resource.clone(),
         validate_only: session.dry_run,
         request_id: request_id()?,
+        ..Default::default()
     };
     let answer = session.client.change(rpc::jobs::Restart, request).await;
     let order = answer.as_ref().map_or(0, |outcome| outcome.revision);

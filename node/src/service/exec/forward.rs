@@ -1,10 +1,11 @@
 //! Carries one TCP connection between an operator and an agent, in the call that commands use.
 
 use super::{Output, relay};
+use crate::service::limited::{narrowed, while_visible};
 use api::{BoxStream, reason::bad_field, status::ClientError, v1};
 use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, future, stream};
-use model::{Command, ForwardRoute, ForwardTarget, NodeId, PortForward, State};
+use model::{Command, ForwardRoute, ForwardTarget, Key, NodeId, PortForward, State};
 use node_core::{
     NodeContext,
     access::{AuthorizedCall, Further},
@@ -12,6 +13,7 @@ use node_core::{
     rows::{name_in, node_of_agent},
 };
 use node_sessions::{ExecInputs, Sessions};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 use tonic::Status;
 
@@ -48,10 +50,13 @@ pub(super) async fn open(
     (call, further): (Call, Further<v1::PortForwardInput>),
     target: ForwardTarget,
 ) -> Result<ForwardOutput, Status> {
-    let context = sessions.context();
+    let (context, call) = (sessions.context(), Arc::new(call));
     let tenant = name_in("tenant", &call.request.tenant)?;
     let (continues, pod) = (call.request.continues, call.request.pod.clone().into());
     let forward = PortForward { tenant: tenant.clone(), target, continues, pod };
+    if let Some(visible) = narrowed(context, &*call).await? {
+        visible.forward_route(&forward).map_err(rejected)?;
+    }
     let find = || context.ledger.read(|state| locate(state, &forward));
     let (route, node) = match find() {
         Ok(found) => found,
@@ -78,6 +83,8 @@ pub(super) async fn open(
         ..Default::default()
     };
     // The input stays open after its last message: the agent would reset its call, and with it the data that is on its way.
+    let host = Key::Host(tenant.clone(), route.host.clone());
+    let further = while_visible(context, &call, host.clone(), further);
     let data = input_data(call.request.clone(), further);
     let (over, ended) = oneshot::channel::<!>();
     let input = stream::once(future::ready(Ok(first))).chain(data).chain(stream::pending());
@@ -91,7 +98,7 @@ pub(super) async fn open(
     let output = output_data(route, output).inspect(move |_| {
         let _held = (&over, &slot);
     });
-    Ok(context.while_granted(&call, output.boxed()))
+    Ok(context.while_granted(&*call, while_visible(context, &call, host, output.boxed())))
 }
 
 /// The route of a forward, and the node with the session of its host.

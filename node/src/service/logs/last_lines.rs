@@ -1,15 +1,18 @@
 //! Lists the last lines of failed jobs.
 
 use super::Logs;
-use crate::{last_lines::of_all_nodes, service::tenant_of};
+use crate::{
+    last_lines::of_all_nodes,
+    service::{limited::narrowed, tenant_of},
+};
 use api::{reason::bad_field, v1};
 use consensus::Ledger;
 use model::{Key, Name, State};
 use node_core::{
+    access::AuthorizedCall,
     grpc_status::rejected,
     rows::{name_in, unknown},
 };
-use tokio::time::Instant;
 use tonic::Status;
 
 const LIMIT_DEFAULT: u32 = 20;
@@ -21,19 +24,39 @@ impl Logs {
     /// Checks a request, and answers it.
     pub(super) async fn last_lines(
         &self,
-        mut asked: v1::ListLastLinesRequest,
-        deadline: Instant,
+        call: &AuthorizedCall<v1::ListLastLinesRequest>,
     ) -> Result<v1::LastLinesList, Status> {
+        let (mut asked, deadline) = (call.request.clone(), call.deadline);
         let deployment = check(&asked)?;
         asked.limit = if asked.limit == 0 { LIMIT_DEFAULT } else { asked.limit };
         let context = self.0.context();
-        context.linearize(deadline).await?;
+        let narrowed = narrowed(context, call).await?;
+        if narrowed.is_none() {
+            context.linearize(deadline).await?;
+        }
+        // The mask needs the secrets of the whole state.
         let state = context.ledger.read(State::clone);
-        let tenant = tenant_of(&state, &asked.tenant).map_err(rejected)?;
-        if let Some(name) = deployment.filter(|name| state.deployment(&tenant, name).is_none()) {
+        let visible = narrowed.as_deref().unwrap_or(&state);
+        let tenant = tenant_of(visible, &asked.tenant).map_err(rejected)?;
+        if let Some(name) = deployment.filter(|name| visible.deployment(&tenant, name).is_none()) {
             return Err(rejected(unknown(&Key::Deployment(tenant, name))));
         }
-        Ok(Box::pin(of_all_nodes(context, &state, &tenant, &asked, deadline)).await)
+        asked.within.clear();
+        let is_shown = |host: &str| {
+            narrowed.is_none()
+                || Name::new(host).is_ok_and(|host| visible.host(&tenant, &host).is_some())
+        };
+        if narrowed.is_some() {
+            let parts = visible.deployment_clusters.iter();
+            asked.within.extend(parts.map(|((_, name, cluster), _)| format!("{name}/{cluster}")));
+            asked.within.sort_unstable();
+            if asked.within.is_empty() || !(asked.host.is_empty() || is_shown(&asked.host)) {
+                return Ok(v1::LastLinesList::default());
+            }
+        }
+        let mut list = Box::pin(of_all_nodes(context, &state, &tenant, &asked, deadline)).await;
+        list.failures.retain(|failure| is_shown(&failure.host));
+        Ok(list)
     }
 }
 

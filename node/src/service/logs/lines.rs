@@ -9,6 +9,7 @@ mod source;
 mod whole;
 
 use super::Logs;
+use crate::service::limited::while_visible;
 use api::{
     BoxStream,
     log_search::{LineFilter, Mark},
@@ -16,16 +17,17 @@ use api::{
     v1,
 };
 use futures::{
-    StreamExt,
+    StreamExt, TryStreamExt,
     stream::{self, SelectAll},
 };
-use model::Rejection;
-use node_core::grpc_status::rejected;
+use model::{Key, Rejection};
+use node_core::{access::AuthorizedCall, grpc_status::rejected};
 use page::{LINES_MAX, Page};
 use shown::Shown;
 use source::{JobCopy, LogUpdate, SILENT, Splitter, name};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::{Instant, timeout_at};
@@ -53,6 +55,8 @@ const RESCAN: Duration = Duration::from_secs(3);
 /// One call.
 pub(super) struct LogMerge {
     logs: Logs,
+    call: Arc<AuthorizedCall<v1::ReadLinesRequest>>,
+    /// Its request with the defaults.
     asked: v1::ReadLinesRequest,
     masked: bool,
     filter: LineFilter,
@@ -104,13 +108,25 @@ fn search_of(asked: &v1::ReadLinesRequest) -> v1::LogSearch {
 impl LogMerge {
     pub(super) async fn start(
         logs: Logs,
-        mut asked: v1::ReadLinesRequest,
+        call: Arc<AuthorizedCall<v1::ReadLinesRequest>>,
         masked: bool,
     ) -> Result<BoxStream<'static, Result<v1::LogLines, Status>>, Status> {
+        let mut asked = call.request.clone();
         let filter = check(&mut asked).map_err(rejected)?;
         let (sources, open, last, page, message) = Default::default();
-        let mut merge =
-            Self { logs, asked, masked, filter, sources, open, last, page, message, scanned: None };
+        let mut merge = Self {
+            logs,
+            call,
+            asked,
+            masked,
+            filter,
+            sources,
+            open,
+            last,
+            page,
+            message,
+            scanned: None,
+        };
         if merge.asked.all {
             let chosen = merge.choose().await?;
             let copies = chosen.iter().map(|copy| CopyLines::new(name(copy), merge.source(copy)));
@@ -222,8 +238,9 @@ impl LogMerge {
             ..Default::default()
         };
         let fleet = &self.logs.1;
+        let limits = fleet.context.limits_of(&*self.call);
         let mut all = fleet
-            .look_within(&tenant, None, fleet.context.longest(), move |view, _| {
+            .look_within(&tenant, limits, fleet.context.longest(), move |view, _| {
                 view.worst_jobs(&jobs)
             })
             .await?;
@@ -268,6 +285,11 @@ impl LogMerge {
             pod: self.asked.pod.clone(),
             ..Default::default()
         };
-        source::open(self.logs.clone(), asked, splitter)
+        let logs = self.logs.clone();
+        let opened = async move { logs.open(asked, logs.0.context().longest()).await };
+        let chunks: BoxStream<'static, Result<v1::LogsChunk, Status>> =
+            Box::pin(stream::once(opened).try_flatten());
+        let job = Key::Job(copy.0.clone());
+        source::split(while_visible(self.logs.0.context(), &self.call, job, chunks), splitter)
     }
 }

@@ -271,3 +271,17 @@ async fn connection_ends_with_the_role_of_its_caller() {
     assert_reset(socket).await;
     assert_eq!(reason_of(read_until(&mut tunnel.output, |part| part.end).await), "ROLE");
 }
+
+#[tokio::test]
+async fn limited_tunnel_ends_when_a_label_hides_its_host() {
+    let site = Site::start(8).await;
+    limited::bind(&site.fixture, "meyer", Role::Tunnel).await;
+    let open = || Tunnel::open(&site.fixture, "meyer", request(&site.address));
+    assert_eq!(reason_of(open().await), "UNKNOWN_HOST");
+    limited::give(&site.fixture, "north", "meyer").await;
+    let mut tunnel = open().await.unwrap();
+    let socket = site.device.accept().await.unwrap().0;
+    limited::give(&site.fixture, "north", "lee").await;
+    assert_eq!(reason_of(read_until(&mut tunnel.output, |_| false).await), "UNKNOWN_HOST");
+    assert_reset(socket).await;
+}

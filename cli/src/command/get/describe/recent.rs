@@ -24,7 +24,11 @@ pub(super) async fn print_events(
     }
     let filter = v1::ListEventsRequest { tenant, deployment, cluster, host, ..Default::default() };
     let filter = v1::ListEventsRequest { up_to_revision: past.unwrap_or(0), ..filter };
-    let events = events::newest(session, filter, EVENTS_SHOWN).await?;
+    let events = match events::newest(session, filter, EVENTS_SHOWN).await {
+        // A limited role reads no events.
+        Err(failure) if failure.code == "PERMISSION_DENIED" => Vec::new(),
+        events => events?,
+    };
     if events.is_empty() {
         Ok(())
     } else {

@@ -1,14 +1,13 @@
 //! The log of one copy, as lines of text.
 
 use super::{excerpt::Excerpt, shown::Shown};
-use crate::service::logs::Logs;
 use api::{
     BoxStream,
     log_search::{LineFilter, Mark},
     status::ClientError,
     v1,
 };
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use model::{JobKey, Name};
 use tonic::Status;
 
@@ -39,14 +38,11 @@ pub(super) enum LogUpdate {
     Ended(Option<String>),
 }
 
-/// Reads a log when the stream is polled.
-pub(super) fn open(
-    logs: Logs,
-    asked: v1::ReadLogsRequest,
+/// The news in the chunks of a log.
+pub(super) fn split(
+    chunks: BoxStream<'static, Result<v1::LogsChunk, Status>>,
     mut splitter: Splitter,
 ) -> BoxStream<'static, LogUpdate> {
-    let chunks = stream::once(async move { logs.open(asked, logs.0.context().longest()).await })
-        .try_flatten();
     let chunks = chunks.map(Some).chain(stream::iter([None]));
     Box::pin(chunks.flat_map(move |chunk| stream::iter(splitter.updates(chunk))))
 }
