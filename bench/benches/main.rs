@@ -8,6 +8,7 @@ mod ledger;
 mod life;
 mod log_append;
 mod memory;
+mod overview;
 mod plan;
 mod progress;
 mod react;
@@ -18,12 +19,13 @@ use std::path::Path;
 type Benchmark = fn(&mut Criterion);
 
 /// `memory` comes first, because it measures the growth of this process.
-const BENCHMARKS: [(&str, Benchmark); 10] = [
+const BENCHMARKS: [(&str, Benchmark); 11] = [
     ("memory", |_| memory::run()),
     ("apply", apply::run),
     ("codec", codec::run),
     ("ledger", ledger::run),
     ("log_append", log_append::run),
+    ("overview", |_| overview::run()),
     ("plan", plan::run),
     ("progress", progress::run),
     ("react", |_| react::run()),

@@ -7,6 +7,7 @@
 
 mod generate;
 mod heal;
+mod narrow;
 mod requirements;
 mod sources;
 mod steps;

@@ -91,7 +91,7 @@ fn deploy([a, b, c]: [u32; 3]) -> Command {
     Command::ApplyDeployment { tenant: name("acme"), draft, spec: Box::new(spec) }
 }
 
-fn change([what, a, b, c]: [u32; 4]) -> Command {
+pub(crate) fn change([what, a, b, c]: [u32; 4]) -> Command {
     let (tenant, deployment) = (name("acme"), name(pick(a, &DEPLOYMENTS)));
     match what % 16 {
         0..5 => deploy([a, b, c]),
@@ -114,7 +114,7 @@ fn change([what, a, b, c]: [u32; 4]) -> Command {
 }
 
 /// Four blue clusters on which `till` runs.
-fn fleet() -> State {
+pub(crate) fn fleet() -> State {
     let (mut state, _) = stage();
     let mut all = vec![
         region("world", 1),
@@ -236,7 +236,7 @@ fn compare(state: &mut State, [what, a, b, c, d, e]: RandomInput) {
 }
 
 /// Lets jobs follow their deployments, but leaves the steps of rollouts to the random changes.
-fn run_jobs(state: &mut State) {
+pub(crate) fn run_jobs(state: &mut State) {
     let time = Timestamp(state.globals.time.0 + 11_000);
     heal(state, time, &mut |state: &mut State, stamp, command: Command| {
         if matches!(command, Command::AdvanceRollout { .. }) {

@@ -157,7 +157,7 @@ fn reshapes(before: Option<&Row>, after: Option<&Row>) -> bool {
     match (before, after) {
         (Some(Row::Host(was)), Some(Row::Host(is))) => was.site != is.site || was.runs != is.runs,
         (Some(Row::DeploymentCluster(was)), Some(Row::DeploymentCluster(is))) => {
-            was.kept_labels != is.kept_labels
+            was.kept_labels != is.kept_labels || was.pinned != is.pinned
         }
         (Some(row), None) | (None, Some(row)) => {
             matches!(row, Row::Host(_) | Row::DeploymentCluster(_) | Row::Task(_))

@@ -81,7 +81,8 @@ impl<'a> FleetView<'a> {
             };
             let rollout =
                 row.rollout.as_deref().filter(|rollout| rollout.phase != RolloutPhase::Held);
-            let default_soak_ms = self.state.default_soak_ms(row, *number, clusters);
+            let default_soak_ms =
+                if is_partial { 0 } else { self.state.default_soak_ms(row, *number, clusters) };
             v1::WaveReport {
                 number: *number,
                 clusters: Some(group(name, String::new(), members)),

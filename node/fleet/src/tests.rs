@@ -9,6 +9,7 @@ mod intent;
 mod kept;
 mod lacking;
 mod leaving;
+mod narrowed;
 mod outdated;
 mod passwords;
 mod pins;

@@ -98,7 +98,13 @@ impl<'a> Narrowing<'a> {
                 volume.left_on = volume.left_on.take().filter(shows);
                 Some(Row::Volume(Arc::new(volume)))
             }
-            Key::Task(key) | Key::TaskRun(key, _) => self.shows_task(key).then_some(row),
+            Key::Task(key) => {
+                let mut task = self.whole.tasks.get(key).filter(|_| self.shows_task(key))?.clone();
+                // The spec that a freeze keeps names all its targets.
+                task.frozen.iter_mut().for_each(|frozen| frozen.spec = None);
+                Some(Row::Task(Arc::new(task)))
+            }
+            Key::TaskRun(key, _) => self.shows_task(key).then_some(row),
             Key::Backup(key) => {
                 let members = &self.place(&key.deployment, &key.cluster)?.spec.members;
                 let has_part = self.has_part(&key.deployment, &key.cluster);
@@ -183,10 +189,10 @@ impl<'a> Narrowing<'a> {
         // A new field has to be listed here: the ignored ones are about the machine alone.
         #[rustfmt::skip]
         let Host {
-            meta, status, freed_ports, forwards, newer_jobs, moves, joined_with,
+            meta, status, freed_ports, forwards, newer_jobs, moves, joined_with, runs,
             site: _, zone: _, state: _, cordoned: _, declared_lost: _, replaceable: _, agent_key: _,
             contact: _, capacity: _, capacity_revision: _, drivers: _, fenced: _, facts: _,
-            agent: _, draining: _, inherited: _, runs: _, metered: _, waited_ms: _,
+            agent: _, draining: _, inherited: _, metered: _, waited_ms: _,
             reported_for: _, routes_at: _, fingerprint: _, readmission: _, outages: _, replaced: _,
             succession: _, sends_data: _, is_outdated: _,
         } = &mut row;
@@ -197,6 +203,9 @@ impl<'a> Narrowing<'a> {
         moves.retain(|own| {
             [&own.from, &own.to].into_iter().all(|host| shows(&own.deployment, &own.cluster, host))
         });
+        for check in runs.iter_mut().filter_map(|run| run.check.0.as_mut()) {
+            check.unhealthy.retain(shows_job);
+        }
         joined_with.0 = None;
         Some(row)
     }
