@@ -41,6 +41,10 @@ impl Service for Deployments {
             return Err(Status::internal("unexpected kind of resource"));
         };
         let key = api::resource::parse("resource", &call.request.resource);
+        let state = match &key {
+            Ok(Key::Deployment(tenant, name)) => self.0.context.for_verdict(state, tenant, name),
+            _ => state,
+        };
         let is_past = call.request.consistency()?.is_past();
         let outage_end =
             node_sessions::recent_outage_end(&self.0.context, &state, now).filter(|_| !is_past);

@@ -40,6 +40,18 @@ impl NodeContext {
         self.narrowed.narrow((tenant, limits), self.clock.now(), || self.fork())
     }
 
+    /// The state in which to judge a deployment of `visible`. One that is permitted on all its clusters gets its real
+    /// verdict, which also depends on hidden providers, unless its row has changed meanwhile.
+    pub fn for_verdict(&self, visible: State, tenant: &Name, deployment: &Name) -> State {
+        if !visible.narrowed_to().is_some_and(|limits| limits.permits_deployment(deployment)) {
+            return visible;
+        }
+        let (whole, _) = self.fork();
+        let is_same =
+            whole.deployment(tenant, deployment) == visible.deployment(tenant, deployment);
+        if is_same { whole } else { visible }
+    }
+
     /// The kept health that belongs to a state. A narrowed one shares it only with callers of equal limits.
     pub fn health_of(&self, state: &State, tenant: &Name) -> KeptHealth {
         let Some(limits) = state.narrowed_to() else { return self.health.clone() };
