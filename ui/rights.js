@@ -5,7 +5,7 @@ import { app, caller } from "./app.js";
 
 /** @import {Method, MethodWith, RequestOf} from "./api.js" */
 
-/** @type {Method[]} `Objects/List` alone may serve only silences. */
+/** @type {Method[]} `Objects/List` shows a limited caller only silences. */
 const CONFIGURATION = ["Objects/List", "Fleet/GetManifest"];
 
 /** @type {Record<string, Method[]>} By the first part of a path. `PART/` is the page of one resource, if that needs others. */

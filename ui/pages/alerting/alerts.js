@@ -129,10 +129,7 @@ export const alerts = () =>
           : empty("No alerts.", "Failing jobs, lost sites and problems of hosts appear here, and stay for a day after they are resolved.");
       const isGone = asked("incident") && !asked("state") && !rows.some((row) => row.incidents?.some(({ id }) => id === asked("incident")));
       return [
-        head("Alerts", {
-          text: "One alert for each cause. Its cases that begin together are one incident, and one message.",
-          actions: !mayOpen(link("silences")) && action("Create a silence", "Alerts/Silence", () => silence()),
-        }),
+        head("Alerts", { text: "One alert for each cause. Its cases that begin together are one incident, and one message." }),
         seesNotifiers() && warnings(notifiers),
         isGone && h("p.alert", null, icon("bell"), "The incident of this link is no longer listed. Resolved ones stay for a day."),
         h(

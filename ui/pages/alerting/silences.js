@@ -16,16 +16,15 @@ import { searchable } from "../tasks.js";
 /** @import {Column} from "../../parts/basics.js" */
 /** @import {Objects} from "../../parts/objects.js" */
 
-/** Ending a silence needs the role of this method too. */
 const METHOD = "Alerts/Silence";
-/** A method of the role whose silences may last longer than a day. */
-const LASTING = "Notifiers/Test";
+/** A method of the role that deletes silences, and whose own may last longer than a day. */
+const MANAGE = "Notifiers/Test";
 const SCOPES = /** @type {const} */ (["region", "site", "cluster", "host", "deployment"]);
 
 /** @param {{alert?: string, incident?: v1.AlertIncident}} [start] The key of an alert, perhaps with one of its incidents. */
 export function silence({ alert = "", incident: clicked } = {}) {
   // Support's silences end within a day, and a limited one names a place of the caller.
-  const [isBrief, needsPlace] = [!may(LASTING), isLimitedIn(METHOD)];
+  const [isBrief, needsPlace] = [!may(MANAGE), isLimitedIn(METHOD)];
   const incident = needsPlace ? undefined : clicked;
   const values = {
     alert: incident ? "" : alert,
@@ -125,11 +124,11 @@ function endButton({ meta: { name, resource }, silence_state }) {
     propose({
       title: `${label} silence ${name}`,
       label,
-      method: METHOD,
+      method: MANAGE,
       text: isOver ? undefined : "The silence is deleted, and notifiers announce the problems that it has hidden.",
       change: () => ({ calls: [step("Objects/Delete", { resource })], command: muster("delete", "silence", name) }),
     });
-  return action(`${label}…`, METHOD, open, { class: "small", "aria-label": `${label} silence ${name}` });
+  return action(`${label}…`, MANAGE, open, { class: "small", "aria-label": `${label} silence ${name}` });
 }
 
 /** @param {Objects["silences"]} row */
