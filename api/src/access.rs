@@ -127,8 +127,8 @@ pub fn applying(
         v1::Kind::Tenant => "/muster.v1.Tenants/Apply",
         v1::Kind::Host => "/muster.v1.Hosts/Apply",
         v1::Kind::Cluster => "/muster.v1.Clusters/Apply",
-        v1::Kind::Package => "/muster.v1.Packages/Apply",
-        v1::Kind::Deployment => "/muster.v1.Deployments/Apply",
+        // The rule of `Packages.Apply` names the role deployer, which nobody has in a whole tenant.
+        v1::Kind::Package | v1::Kind::Deployment => "/muster.v1.Deployments/Apply",
         v1::Kind::RoleBinding => "/muster.v1.RoleBindings/Apply",
         v1::Kind::IdentityProvider => "/muster.v1.IdentityProviders/Delete",
         v1::Kind::Object => like_object(resource),

@@ -68,7 +68,8 @@ impl Role {
             Self::Viewer => matches!(other, Self::Viewer),
             Self::Secrets => matches!(other, Self::Viewer | Self::Secrets),
             Self::Exec => matches!(other, Self::Viewer | Self::Exec),
-            Self::Tunnel | Self::Support | Self::Deployer => other == Self::Viewer || other == self,
+            Self::Deployer => matches!(other, Self::Viewer | Self::Publisher | Self::Deployer),
+            Self::Tunnel | Self::Support => other == Self::Viewer || other == self,
             Self::ReleaseManager => matches!(other, Self::Viewer | Self::ReleaseManager),
             Self::Validator | Self::Publisher => other == self,
             Self::Operator => !matches!(

@@ -17,6 +17,7 @@ mod catalog;
 mod command;
 mod common;
 mod decide;
+mod deployer;
 mod deployment;
 mod event;
 mod evolve;
@@ -105,6 +106,7 @@ pub use decide::{
     Matcher, PARAMETER_DETAIL, ParameterProblem, STEPS_DETAIL, decide, is_evictable, is_placeable,
     rollout_allowance,
 };
+pub use deployer::Deployer;
 pub use deployment::generation::{
     FailedChange, GenerationEvidence, GenerationNote, NOW_ANNOTATION, REASON_ANNOTATION,
     ROLLBACK_ANNOTATION,

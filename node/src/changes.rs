@@ -6,7 +6,7 @@
 //!
 //! `manifests`, `deploy` and `compose` are the calls. `sources` reads the files of a request, `lookup` and `images` find the images
 //! that it names, and `warnings` and `required` look at the result. `losses` finds what it takes away, and `consent` checks
-//! that the caller intends that. `commit` uses them for Git sources.
+//! that the caller intends that. `commit` uses them for Git sources, and `deployer` holds that role to its limits.
 
 pub(crate) mod backups;
 mod charts;
@@ -16,6 +16,7 @@ pub(crate) mod consent;
 mod contents;
 pub(crate) mod deleted_releases;
 mod deploy;
+mod deployer;
 mod drafts;
 pub(crate) mod drift;
 mod dry_run;
@@ -85,6 +86,8 @@ struct Options {
     reason: String,
     /// Whether their updates ignore windows.
     now: bool,
+    /// Whether the caller is only a deployer.
+    is_limited: bool,
     /// The losses that it allows; `None` if they are not checked.
     consent: Option<Consent>,
     /// The clusters that get them first.
@@ -97,6 +100,10 @@ struct Options {
 
 impl Options {
     fn check_consent(&self, reports: &[v1::DeployReport]) -> Result<(), Status> {
+        if self.is_limited {
+            model::Deployer::check_not_urgent(self.now).map_err(grpc_status::rejected)?;
+            deployer::check_losses(reports)?;
+        }
         let checked = self.consent.as_ref().map_or(Ok(()), |consent| consent.check(reports));
         checked.map_err(grpc_status::rejected)
     }
@@ -124,7 +131,8 @@ impl ChangeApplier {
         at_revision: u64,
     ) -> Result<Options, Status> {
         let request_id = call.request_id(&self.context, request_id)?.filter(|_| !validate_only);
-        Ok(Options { validate_only, request_id, at_revision, ..Options::default() })
+        let is_limited = self.is_limited(call);
+        Ok(Options { validate_only, request_id, at_revision, is_limited, ..Options::default() })
     }
 
     fn schema(&self) -> Result<&Schema, Status> {
@@ -193,6 +201,7 @@ impl ChangeApplier {
                         let (context, began) = (changes.context.clone(), Instant::now());
                         let mut trial =
                             DryRun::new(context, caller, state, &own.registrations, deadline)?;
+                        trial.is_limited = own.is_limited;
                         plan.build(changes.schema()?, &mut trial)?;
                         trial.add_canary(own.canary.as_ref())?;
                         let finished = trial.finish(
@@ -230,12 +239,23 @@ impl ChangeApplier {
                     }
                 })?;
             details.add_to(&mut response);
-            response.warnings.extend(options.warnings.iter().cloned());
-            let of_sources = |state: &State| drift::warnings(state, &response.outcomes);
-            let of_sources = self.context.ledger.read(of_sources);
-            response.warnings.extend(of_sources);
-            return Ok(response);
+            return Ok(self.with_warnings(response, &options));
         }
+    }
+
+    fn with_warnings(
+        &self,
+        mut response: v1::ApplyResponse,
+        options: &Options,
+    ) -> v1::ApplyResponse {
+        if options.is_limited {
+            deployer::hide_others(&mut response);
+        }
+        response.warnings.extend(options.warnings.iter().cloned());
+        let of_sources = |state: &State| drift::warnings(state, &response.outcomes);
+        let of_sources = self.context.ledger.read(of_sources);
+        response.warnings.extend(of_sources);
+        response
     }
 }
 

@@ -43,7 +43,11 @@ fn is_one_shot(package: &Package, name: &Name) -> bool {
     is_awaited_as(StartCondition::Completed) && !is_awaited_as(StartCondition::Healthy)
 }
 
-fn workload(package: &Package, application: &Application, spec: &DeploymentSpec) -> Workload {
+pub(crate) fn workload(
+    package: &Package,
+    application: &Application,
+    spec: &DeploymentSpec,
+) -> Workload {
     let changes = override_of(&spec.overrides, &application.name, application.lead());
     let changes = changes.as_deref();
     let mut env: BTreeMap<String, Value> = application.env.clone();

@@ -11,6 +11,7 @@
 //!
 //! `rules` has the rules, and `limited` admits limited roles. Long streams are authorized repeatedly: [`NodeContext::while_granted`].
 
+mod deployer;
 mod layer;
 mod limited;
 mod narrowed;

@@ -219,6 +219,7 @@ impl Artifacts {
             let remedy = "push that image to the tenant first, or put its archive into the module";
             return Err(of_rejection(&rejection(Class::PermissionDenied, ROLE, &message, remedy)));
         };
+        self.check_copy((tenant, operator), &reference)?;
         Box::pin(self.copy_image((tenant, operator), &reference, progress.clone())).await?;
         let size_bytes = self.owned(tenant, &digest).ok_or_else(errors::unknown_upload)?;
         let text = self.whole_content(tenant, blob_of(digest, size_bytes)).await?;

@@ -21,6 +21,7 @@ mod charts;
 mod containers;
 mod content;
 mod deltas;
+mod deployer;
 mod derived;
 mod describe;
 mod download;

@@ -12,6 +12,10 @@ use artifact::Digest;
 use consensus::Ledger;
 use futures::future::Either;
 use model::Name;
+use node_core::{
+    access::AuthorizedCall,
+    grpc_status::{AccessError, of_denied},
+};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status, Streaming, service::Routes};
@@ -55,6 +59,23 @@ fn is_shipped(state: &model::State, tenant: &Name, digest: Digest) -> bool {
 }
 
 impl Artifacts {
+    /// Of the limited roles only a deployer downloads, because it renders its charts.
+    fn check_limits(
+        &self,
+        call: &AuthorizedCall<v1::DownloadRequest>,
+        (tenant, digest): (&Name, Digest),
+    ) -> Result<(), Status> {
+        let context = self.0.context();
+        let is_open = context.ledger.read(|state| {
+            call.limits(state).is_none()
+                || context
+                    .deployer(state, tenant, &call.caller)
+                    .is_some_and(|own| own.may_download(model::Digest(*digest.as_bytes())))
+        });
+        let limited = AccessError::Limited { needed: model::Role::Viewer };
+        if is_open { Ok(()) } else { Err(call.denied(context, of_denied(limited))) }
+    }
+
     /// The item of a download, and the part of it that is sent in its place.
     async fn find(
         &self,
@@ -81,7 +102,7 @@ impl Service for Artifacts {
         &self,
         request: Request<v1::BeginUploadRequest>,
     ) -> Result<Response<v1::Upload>, Status> {
-        let call = self.0.context().granted_in_tenant(request).await?;
+        let call = self.0.context().granted_within_limits(request).await?;
         let v1::BeginUploadRequest { tenant, digest, size_bytes } = &call.request;
         let (tenant, digest) = named(tenant, digest)?;
         self.0.check_tenant(&tenant, call.deadline).await?;
@@ -93,10 +114,11 @@ impl Service for Artifacts {
         &self,
         request: Request<v1::ResolveImageRequest>,
     ) -> Result<Response<v1::ResolvedImage>, Status> {
-        let call = self.0.context().granted_in_tenant(request).await?;
+        let call = self.0.context().granted_within_limits(request).await?;
         let v1::ResolveImageRequest { tenant, reference } = &call.request;
         let tenant = Name::new(tenant)
             .map_err(|bad| field("tenant", &bad.to_string(), "name the tenant of the image"))?;
+        Box::pin(self.0.check_name((&tenant, &call.caller), reference, call.deadline)).await?;
         Ok(Response::new(self.0.resolve((&tenant, &call.caller), reference, call.deadline).await?))
     }
 
@@ -126,7 +148,7 @@ impl Service for Artifacts {
         &self,
         request: Request<v1::GetUploadRequest>,
     ) -> Result<Response<v1::Upload>, Status> {
-        let call = self.0.context().granted_in_tenant(request).await?;
+        let call = self.0.context().granted_within_limits(request).await?;
         let (tenant, digest) = named(&call.request.tenant, &call.request.digest)?;
         Ok(Response::new(self.0.get_upload(&tenant, digest, call.deadline).await?))
     }
@@ -135,7 +157,7 @@ impl Service for Artifacts {
         &self,
         request: Request<v1::WriteChunkRequest>,
     ) -> Result<Response<v1::WriteChunkResponse>, Status> {
-        let call = self.0.context().granted_in_tenant(request).await?;
+        let call = self.0.context().granted_within_limits(request).await?;
         let v1::WriteChunkRequest { tenant, upload_id, offset, data, digest } = call.request;
         let (tenant, digest) = named(&tenant, &digest)?;
         check_id(Images::item(&tenant, digest, 0)?.id.as_str(), &upload_id)?;
@@ -148,7 +170,7 @@ impl Service for Artifacts {
         &self,
         request: Request<v1::FinishUploadRequest>,
     ) -> Result<Response<v1::FinishUploadResponse>, Status> {
-        let call = self.0.context().granted_in_tenant(request).await?;
+        let call = self.0.context().granted_within_limits(request).await?;
         let v1::FinishUploadRequest { tenant, upload_id, digest, request_id } = &call.request;
         let (tenant, digest) = named(tenant, digest)?;
         let item = Images::item(&tenant, digest, 0)?;
@@ -157,10 +179,7 @@ impl Service for Artifacts {
         // A publisher must not reach other registries, or use the tenant's credentials for them.
         let may_fetch =
             api::access::requirement("/muster.v1.Artifacts/Resolve").is_some_and(|rule| {
-                self.0
-                    .context()
-                    .ledger
-                    .read(|state| call.is_still_allowed(state, rule, Some(&tenant)))
+                self.0.context().ledger.read(|state| call.may_call(state, rule, Some(&tenant)))
             });
         let by = (request_id, may_fetch.then(|| call.caller.clone()));
         let image = (tenant.clone(), model::Digest(*digest.as_bytes()));
@@ -181,9 +200,10 @@ impl Service for Artifacts {
         &self,
         request: Request<v1::DownloadRequest>,
     ) -> Result<Response<Self::DownloadStream>, Status> {
-        let call = self.0.context().granted_in_tenant(request).await?;
+        let call = self.0.context().granted_within_limits(request).await?;
         let offset = call.request.offset;
         let (tenant, digest) = named(&call.request.tenant, &call.request.digest)?;
+        self.check_limits(&call, (&tenant, digest))?;
         let is_agent = matches!(call.caller, model::Caller::Agent { .. });
         let slot = if is_agent { None } else { Some(self.0.download_slot(&tenant)?) };
         let whole = v1::DownloadRequest { selection: None, ..call.request.clone() };

@@ -19,7 +19,7 @@ pub(super) use of_commit::Project;
 pub(crate) use secret::owner_of_secret;
 pub(super) use secret::{ProjectSecret, has_passwords};
 
-use super::{ChangeApplier, Options, Plan, dry_run::DryRun, folder::EncryptedFiles};
+use super::{ChangeApplier, Options, Plan, deployer, dry_run::DryRun, folder::EncryptedFiles};
 use api::{json::Schema, status::manifest_errors, v1};
 use artifact::content::PackedContent;
 use consensus::Ledger;
@@ -31,7 +31,7 @@ use manifest::{
     deploy::compose::{self as stack, Choices},
     import::compose::{self, Bindings, Build, Inputs, Shipped},
 };
-use model::{Command, Name, Rejection, State, rejection::Code};
+use model::{Caller, Command, Name, Rejection, State, rejection::Code};
 use node_core::{
     access::AuthorizedCall,
     audit::{self, Entry},
@@ -202,7 +202,10 @@ impl ChangeApplier {
         let mut memory =
             self.context.turns.requests.wait(&party, MEMORY_SHARE, call.deadline).await?;
         let state = self.context.ledger.read(State::clone);
-        let read = move |changes: &Self| changes.read_request(&state, request, project);
+        let deployer = options.is_limited.then(|| call.caller.clone());
+        let read = move |changes: &Self| {
+            changes.read_request((&state, deployer.as_ref()), request, project)
+        };
         let (mut own, Attachments { packed, registrations, answer }) =
             Box::pin(self.compute(call, read)).await?;
         // The request may now wait for other registries.
@@ -241,12 +244,13 @@ impl ChangeApplier {
     /// Translates the project of an operator, and compares it with the kept one.
     fn read_request(
         &self,
-        state: &State,
+        (state, deployer): (&State, Option<&Caller>),
         request: v1::DeployRequest,
         project: v1::ComposeProject,
     ) -> Result<(Stack, Attachments), Status> {
         let with_diff = project.with_diff;
-        let (stack, mut attachments) = self.translate(state, request, project, None, false)?;
+        let (stack, mut attachments) =
+            self.translate((state, deployer), request, project, None, false)?;
         let present = || KeptProject::present(&self.context, state, (&stack.tenant, &stack.name));
         let diffs = with_diff.then(present).flatten().map(|earlier| stack.kept.diffs(&earlier));
         attachments.answer.compose_files =
@@ -255,10 +259,10 @@ impl ChangeApplier {
     }
 
     /// With `hides_passwords` the result does not depend on secret values: see [`ProjectSecret::stand_in`]. Only a source
-    /// has `encrypted`.
+    /// has `encrypted`. `deployer` is the caller, if it has only that role.
     fn translate(
         &self,
-        state: &State,
+        (state, deployer): (&State, Option<&Caller>),
         mut request: v1::DeployRequest,
         mut project: v1::ComposeProject,
         encrypted: Option<&EncryptedFiles>,
@@ -270,6 +274,7 @@ impl ChangeApplier {
         let is_of_source = encrypted.is_some();
         let options = Choices::default().options(&request.name, &project);
         let name = name_in("name", &files.outcome(compose::deployment_name(&files, &options))?)?;
+        deployer::check_name(&self.context, (state, deployer), (&tenant, &name))?;
         let before = Choices::of(state, &tenant, &name);
         let kept =
             if is_of_source { before.without_drift(state, &tenant, &name) } else { before.clone() };

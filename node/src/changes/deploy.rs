@@ -1,6 +1,8 @@
 //! `Deployments.Deploy` and `Deployments.Scale`.
 
-use super::{ChangeApplier, Plan, compose::ProjectSecret, consent::Consent, dry_run::DryRun};
+use super::{
+    ChangeApplier, Options, Plan, compose::ProjectSecret, consent::Consent, dry_run::DryRun,
+};
 use api::{
     json::Schema,
     reason::{INVALID_OPTION, bad_field},
@@ -139,6 +141,7 @@ impl ChangeApplier {
         options.canary = canary_of(&request)?;
         let tenant = name_in("tenant", &request.tenant)?;
         check_decrypted(&request)?;
+        Box::pin(self.check_names(&call)).await?;
         if let Some(project) = take_project(&mut request)? {
             return Box::pin(self.deploy_project(&call, (request, project), options)).await;
         }
@@ -177,6 +180,9 @@ impl ChangeApplier {
             }
             Some(Wanted::Compose(_) | Wanted::KeepVersion(false)) | None => return Err(no_source()),
         };
+        if request.name.is_empty() {
+            self.check_deployment(&call, &found.application.name).await?;
+        }
         if found.application.driver() == v1::DriverKind::Helm {
             request.settings = self.typed(&call, request.settings.take()).await?;
         }
@@ -186,17 +192,43 @@ impl ChangeApplier {
         }
         let mut plan =
             self.plan_of_deploy(&tenant, request, Source::Image(Box::new(found.application)))?;
-        if let Some(chart) = plan.request.settings.as_mut().and_then(|own| own.chart.as_mut()) {
-            let values = (&mut chart.values, &mut chart.set);
-            let stored = self.store_values(&tenant, values, (preview, call.deadline)).await?;
-            options.registrations.extend(stored);
-            Box::pin(self.pin_images(&call, &tenant, &mut chart.images, &mut options)).await?;
-        }
+        Box::pin(self.store_chart(&call, &tenant, &mut plan.request, &mut options)).await?;
         options.registrations.extend(found.registration);
         options.warnings.extend(found.warning);
         let mut response = self.commit(&call, options, plan).await?;
         response.images.extend(found.full_name.map(|full_name| (name, full_name)));
         Ok(response)
+    }
+
+    /// Stores the large values of a request for a chart, and pins its images.
+    async fn store_chart(
+        &self,
+        call: &AuthorizedCall<v1::DeployRequest>,
+        tenant: &Name,
+        request: &mut v1::DeployRequest,
+        options: &mut Options,
+    ) -> Result<(), Status> {
+        let Some(chart) = request.settings.as_mut().and_then(|own| own.chart.as_mut()) else {
+            return Ok(());
+        };
+        let (values, how) =
+            ((&mut chart.values, &mut chart.set), (options.validate_only, call.deadline));
+        options.registrations.extend(self.store_values(tenant, values, how).await?);
+        self.pin_images(call, tenant, &mut chart.images, options).await
+    }
+
+    /// Rejects a deployer's request that names another deployment or package.
+    async fn check_names(&self, call: &AuthorizedCall<v1::DeployRequest>) -> Result<(), Status> {
+        let package = match &call.request.source {
+            Some(Wanted::Package(text)) => text.split('@').next(),
+            _ => None,
+        };
+        let name = Some(call.request.name.as_str()).filter(|name| !name.is_empty()).or(package);
+        let check = move |own: &model::Deployer<'_>| {
+            name.into_iter().try_for_each(|name| own.deployment(name).map(drop))?;
+            package.into_iter().try_for_each(|name| own.check_package(name))
+        };
+        self.check_as_deployer(call, check).await
     }
 
     /// Moves the passwords of a request into the deployment's secret.

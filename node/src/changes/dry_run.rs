@@ -1,7 +1,12 @@
 //! Tries changed resources one after the other on a fork of the state, and makes one command of them.
 
+mod details;
+
+pub(super) use details::DryRunDetails;
+
 use super::{
-    consent, deleted_releases, people, required, restart, secrets::missing_seeds, warnings,
+    consent, deleted_releases, deployer, people, required, restart, secrets::missing_seeds,
+    warnings,
 };
 use api::{convert::schedule::DraftSchedule, json::Schema, v1};
 use manifest::{Change, Present, Target, import::compose::Inputs};
@@ -11,30 +16,6 @@ use node_fleet::{affected, forecast, labels};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 use tonic::Status;
-
-/// The parts of an answer that the log does not have.
-#[derive(Debug, Default)]
-pub(super) struct DryRunDetails {
-    /// The changed fields of each resource.
-    pub(super) fields: Vec<Vec<v1::FieldChange>>,
-    pub(super) warnings: Vec<v1::Warning>,
-    pub(super) forecast: Option<v1::Forecast>,
-    pub(super) required: Vec<v1::RequiredDeployment>,
-    pub(super) reports: Vec<v1::DeployReport>,
-    affected: Option<v1::AffectedDeployments>,
-    canary: Option<v1::ClusterNames>,
-}
-
-impl DryRunDetails {
-    pub(super) fn add_to(self, response: &mut v1::ApplyResponse) {
-        for (outcome, fields) in response.outcomes.iter_mut().zip(self.fields) {
-            outcome.changes = fields;
-        }
-        (response.warnings, response.forecast) = (self.warnings, self.forecast);
-        (response.required, response.reports) = (self.required, self.reports);
-        (response.affected, response.canary) = (self.affected, self.canary);
-    }
-}
 
 /// The effect of all commands of a trial as one batch.
 pub(super) struct Rehearsal {
@@ -51,6 +32,8 @@ pub(super) struct Rehearsal {
 pub(super) struct DryRun {
     pub(super) context: NodeContext,
     caller: Caller,
+    /// Whether the caller is only a deployer.
+    pub(super) is_limited: bool,
     /// The revision of the real state.
     revision: Revision,
     /// The state before the request.
@@ -91,6 +74,7 @@ impl DryRun {
         Ok(Self {
             context,
             caller,
+            is_limited: false,
             revision,
             before: state.clone(),
             after: state,
@@ -184,10 +168,15 @@ impl DryRun {
     }
 
     fn try_out(&mut self, command: &Command) -> Result<(), Rejection> {
-        let (outcome, rows) =
-            self.context.try_on(&mut self.after, self.caller.clone(), command, &self.time);
+        let Self { context, after, caller, time, .. } = self;
+        let rows = if self.is_limited {
+            deployer::try_on(context, after, (&*caller, command), (&*time, None))?
+        } else {
+            let (outcome, rows) = context.try_on(after, caller.clone(), command, time);
+            outcome.result.map(|_| rows)?
+        };
         self.keys.extend(rows.into_iter().map(|row| row.key).filter(consent::is_cause));
-        outcome.result.map(drop)
+        Ok(())
     }
 
     /// Adds several resources, or none of them.

@@ -57,6 +57,7 @@ impl ChangeApplier {
             )));
         }
         let images = self.registry()?;
+        Box::pin(images.check_name((tenant, &call.caller), name, call.deadline)).await?;
         if preview {
             let lookup = Box::pin(images.preview(tenant, name, call.deadline));
             let found = timeout_at(call.deadline, lookup).await;

@@ -350,16 +350,9 @@ impl ChangeApplier {
             Manifests::read(changes.schema()?, import, tenant, mode)
         };
         let mut manifests = self.compute(&call, read).await?;
-        // Before any resource or image is read: errors and changed fields would show them.
-        for (position, entry) in manifests.entries.iter().enumerate() {
-            let Ok((target, _)) = &entry.read else { continue };
-            if let Err(status) =
-                self.require_applying(&call, target.kind.api_kind(), &target.resource).await
-            {
-                return Err(manifests.error(position, rejection_of(status)?));
-            }
-        }
         self.context.linearize(call.deadline).await?;
+        // Before any resource or image is read: errors and changed fields would show them.
+        options.is_limited = Box::pin(self.authorize_manifests(&call, &manifests)).await?;
         let mut images = BTreeMap::new();
         if self.remembered(&options).is_none() {
             let state = self.context.ledger.read(State::clone);

@@ -148,7 +148,7 @@ impl Service for Deployments {
         &self,
         request: Request<v1::DeployRequest>,
     ) -> Result<Response<v1::ApplyResponse>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         Box::pin(self.1.deploy(call)).await.map(Response::new)
     }
 
@@ -193,9 +193,11 @@ impl Service for Deployments {
         &self,
         request: Request<v1::RollbackDeploymentRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         self.0.context.linearize(call.deadline).await?;
-        let v1::RollbackDeploymentRequest { validate_only, request_id, .. } = &call.request;
+        let v1::RollbackDeploymentRequest { resource, validate_only, request_id, .. } =
+            &call.request;
+        self.1.check_deployment(&call, resource.rsplit('/').next().unwrap_or_default()).await?;
         let (before, _) = self.0.context.fork();
         let (command, mut after) = (rollback::command(&before, &call.request), before.clone());
         // The first try of this request may have left no generation to return to.
@@ -207,6 +209,7 @@ impl Service for Deployments {
             let answer = convert::outcome::outcome(&first).map(Response::new);
             return answer.map_err(|rejection| grpc_status::of_decision(&rejection));
         }
+        self.1.check_command(&call, &command, request_id).await?;
         if let Ok(command) = command.clone() {
             let (context, caller) = (self.0.context.clone(), call.caller.clone());
             let is_costly = before.is_costly(&command) || context.needs_steps(&before, &command);
@@ -246,9 +249,10 @@ impl Service for Deployments {
         &self,
         request: Request<v1::PauseRolloutRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let command = convert::command::pause_rollout(&call.request);
         let v1::PauseRolloutRequest { validate_only, request_id, .. } = &call.request;
+        self.1.check_command(&call, &command, request_id).await?;
         self.0
             .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
             .await
@@ -258,9 +262,10 @@ impl Service for Deployments {
         &self,
         request: Request<v1::PromoteRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let command = convert::command::promote(&call.request);
         let v1::PromoteRequest { validate_only, request_id, .. } = &call.request;
+        self.1.check_command(&call, &command, request_id).await?;
         let options = WriteOptions { validate_only: *validate_only, request_id };
         self.0.changed(&call, command, options).await
     }
@@ -321,9 +326,10 @@ impl Service for Deployments {
         &self,
         request: Request<v1::RetryDeploymentRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let command = convert::command::retry_deployment(&call.request);
         let v1::RetryDeploymentRequest { validate_only, request_id, .. } = &call.request;
+        self.1.check_command(&call, &command, request_id).await?;
         self.0
             .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
             .await

@@ -20,7 +20,7 @@ pub(crate) struct Packages(pub(crate) ResourceApi, pub(crate) ChangeApplier);
 #[tonic::async_trait]
 impl Service for Packages {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Package>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         match self.0.get(&call, v1::Kind::Package).await? {
             Resource::Package(found) => Ok(Response::new(found)),
             _ => Err(Status::internal("unexpected kind of resource")),
@@ -63,10 +63,12 @@ impl Service for Packages {
         &self,
         request: Request<v1::ApplyPackageRequest>,
     ) -> Result<Response<v1::Outcome>, Status> {
-        let call = self.0.context.granted_in_tenant(request).await?;
+        let call = self.0.context.granted_within_limits(request).await?;
         let v1::ApplyPackageRequest { package, validate_only, request_id } = &call.request;
         let mut package = package.clone();
         if let Some(package) = &mut package {
+            let name = package.resource.split('/').nth(3).unwrap_or_default();
+            self.1.check_as_deployer(&call, |own| own.check_package(name)).await?;
             self.0.context.linearize(call.deadline).await?;
             manifest::fill_networks(&self.0.context.fork().0, package);
         }
@@ -83,6 +85,7 @@ impl Service for Packages {
         {
             return Ok(Response::new(outcome));
         }
+        self.1.check_command(&call, &command, request_id).await?;
         self.0
             .changed(&call, command, WriteOptions { validate_only: *validate_only, request_id })
             .await

@@ -3,9 +3,10 @@
 //! The first part of a name is the tenant, the rest the repository: `acme/shop/web`. The replicated state has the
 //! names and tags, the content store the bytes. A push is acknowledged when a majority has both.
 //!
-//! Reading order: `path` (what a request asks for), `failure` (errors), `blobs`, `uploads`, `manifests`, `lists`.
+//! Reading order: `path` (what a request asks for), `failure` (errors), `blobs`, `uploads`, `manifests`, `lists`, `deployer`.
 
 mod blobs;
+mod deployer;
 mod failure;
 mod lists;
 mod manifests;
@@ -25,7 +26,7 @@ use hyper::{
     header::{CONTENT_LENGTH, HeaderName, HeaderValue},
 };
 use identity::Principal;
-use model::{Command, Content, ContentDigest, ContentName, ContentValue, Name, Repository};
+use model::{Caller, Command, Content, ContentDigest, ContentName, ContentValue, Name, Repository};
 use node_core::NodeContext;
 use node_registry::Artifacts;
 use path::{Query, RegistryRoute};
@@ -50,6 +51,8 @@ struct Access {
     caller: Principal,
     tenant: Name,
     repository: Repository,
+    /// The caller, if it has that right only as a deployer.
+    deployer: Option<Caller>,
 }
 
 impl Access {
@@ -160,6 +163,11 @@ impl RegistryService {
             | RegistryRoute::Referrers(place, _) => place.clone(),
         };
         let access = self.access(caller, place, right).await?;
+        if matches!(method, Method::GET | Method::HEAD)
+            && !matches!(target, RegistryRoute::Upload(..))
+        {
+            access.check_readable()?;
+        }
         match (&method, target) {
             (&Method::GET | &Method::HEAD, RegistryRoute::Tags(_)) => self.tags(&access, &query),
             (&Method::POST, RegistryRoute::Uploads(_)) => {
@@ -208,8 +216,19 @@ impl RegistryService {
         right: RepositoryAction,
     ) -> Result<Access, RegistryError> {
         let target = format!("tenants/{tenant}/repositories/{repository}");
-        right.check(self.context(), (&caller, &tenant), &target, self.deadline()).await?;
-        Ok(Access { caller, tenant, repository })
+        let as_deployer = || self.as_deployer(&caller, (&tenant, &repository), right);
+        let deployer = match as_deployer() {
+            Some(Ok(own)) => Some(own),
+            _ => match right
+                .check(self.context(), (&caller, &tenant), &target, self.deadline())
+                .await
+            {
+                Ok(()) => None,
+                // The check has brought the state up to date.
+                Err(denied) => Some(as_deployer().unwrap_or(Err(denied))?),
+            },
+        };
+        Ok(Access { caller, tenant, repository, deployer })
     }
 
     /// The content under a name. Another node may have stored it a moment ago.
@@ -230,6 +249,7 @@ impl RegistryService {
         access: &Access,
         items: Vec<(ContentName, ContentValue)>,
     ) -> Result<(), RegistryError> {
+        self.check_tags(access, &items).await?;
         let (tenant, repository) = (access.tenant.clone(), access.repository.clone());
         self.decide(access, Command::PutContent { tenant, repository, items }).await
     }

@@ -141,6 +141,7 @@ pub fn authorized_somewhere(state: &State, caller: &Caller, path: &str) -> Resul
         // The roles that may apply only some kinds.
         None if path.starts_with("/muster.v1.Apply/")
             && !has(Role::Exec)
+            && !has(Role::Deployer)
             && !has(Role::ReleaseManager) =>
         {
             Role::Operator

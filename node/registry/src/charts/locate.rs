@@ -66,6 +66,11 @@ impl ClassicChart {
         )
     }
 
+    /// The repository of its copies. An archive has its name inside.
+    pub(crate) fn repository_of_copy(&self) -> String {
+        self.copy(self.chart.as_ref().map_or("chart", |(name, _)| name.as_str()), "").repository
+    }
+
     /// The name of a version's copy among the tenant's repositories.
     pub(super) fn copy(&self, name: &str, version: &str) -> Reference {
         let shown = self.shown();

@@ -80,7 +80,7 @@ impl ChangeApplier {
         let (project, encrypted) = (files.project.clone(), &files.encrypted);
         let hides_passwords = is_offline || encrypted.values().any(|own| own.plain.get().is_none());
         let (mut stack, Attachments { packed, registrations, answer }) =
-            self.translate(state, request, project, Some(encrypted), hides_passwords)?;
+            self.translate((state, None), request, project, Some(encrypted), hides_passwords)?;
         let folder = files.project.folder.as_str();
         options.warnings.extend(answer.warnings.into_iter().map(|own| from_the_top(folder, own)));
         options.warnings.extend(stack.keep_images(self.images.as_ref()));

@@ -74,11 +74,11 @@ impl Descriptor {
 }
 
 impl ManifestFields {
-    /// The blobs and manifests that must be in the repository.
-    fn uses(&self) -> Result<BTreeSet<ContentName>, RegistryError> {
+    /// The blobs and manifests that must be in the repository. With `is_strict` even foreign ones must.
+    fn uses(&self, is_strict: bool) -> Result<BTreeSet<ContentName>, RegistryError> {
         let blobs = self.config.iter().chain(&self.layers).chain(&self.blobs);
         let blobs = blobs
-            .filter(|blob| !blob.is_foreign())
+            .filter(|blob| is_strict || !blob.is_foreign())
             .map(|blob| blob.digest().map(ContentName::Blob));
         let manifests =
             self.manifests.iter().map(|manifest| manifest.digest().map(ContentName::Manifest));
@@ -95,7 +95,7 @@ struct Parts {
 
 impl Parts {
     /// Reads a manifest that was sent with this media type.
-    fn of(bytes: &[u8], sent: Option<String>) -> Result<Self, RegistryError> {
+    fn of(bytes: &[u8], sent: Option<String>, is_strict: bool) -> Result<Self, RegistryError> {
         let invalid = |message: String| RegistryError::new(Code::ManifestInvalid, message);
         let manifest: ManifestFields = artifact::container::json(bytes)
             .map_err(|bad| invalid(format!("the manifest cannot be read: {bad}")))?;
@@ -115,7 +115,7 @@ impl Parts {
             )));
         }
         let subject = manifest.subject.as_ref().map(|subject| subject.digest()).transpose()?;
-        Ok(Self { media_type, uses: manifest.uses()?.into_iter().collect(), subject })
+        Ok(Self { media_type, uses: manifest.uses(is_strict)?.into_iter().collect(), subject })
     }
 }
 
@@ -182,9 +182,10 @@ impl RegistryService {
         let bytes = self.read(request, &mut memory).await?;
         let turn =
             self.artifacts.file_turn(&access.tenant, parsed_size(bytes.len() as u64)).await?;
-        let text = bytes.clone();
+        // A host would get a missing part from any repository of the tenant.
+        let (text, is_strict) = (bytes.clone(), access.deployer.is_some());
         let Parts { media_type, uses: wanted, subject } =
-            aside(move || (Parts::of(&text, sent), turn)).await?.0?;
+            aside(move || (Parts::of(&text, sent, is_strict), turn)).await?.0?;
         let mut uses = Vec::new();
         for used in wanted {
             // An export has only the architectures that its installation had copied.
@@ -192,7 +193,7 @@ impl RegistryService {
                 query.get("partial") == Some("true") && matches!(used, ContentName::Manifest(_));
             match self.find(access, used.clone()).await {
                 Ok(_) => uses.push(used),
-                Err(_) if may_lack => {}
+                Err(_) if may_lack && !is_strict => {}
                 Err(_) => {
                     let message = format!("the repository has no {used}, which the manifest names");
                     return Err(RegistryError::new(Code::ManifestBlobUnknown, message));

@@ -158,6 +158,9 @@ impl RegistryService {
         from: Option<&str>,
     ) -> Result<Option<Blob>, RegistryError> {
         let Some(from) = from else {
+            if access.deployer.is_some() {
+                return Ok(None);
+            }
             let Ok(digest) = digest.as_str().parse::<Digest>() else { return Ok(None) };
             let size = |state: &State| state.blob_size(&access.tenant, digest);
             let size = self.context().ledger.read(size);
@@ -169,6 +172,9 @@ impl RegistryService {
         let Ok(from) = self.access(caller, place, super::RepositoryAction::Pull).await else {
             return Ok(None);
         };
+        if from.check_readable().is_err() {
+            return Ok(None);
+        }
         let found = self.find(&from, ContentName::Blob(digest.clone())).await;
         Ok(found.ok().and_then(|content| content.blob()))
     }

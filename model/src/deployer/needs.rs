@@ -1,0 +1,322 @@
+//! The secrets and permissions that the workloads of a spec get. A deployer may keep them, but adds none.
+
+use super::{CheckResult, Deployer, owner_of};
+use crate::{
+    Application, ChartSpec, ContainerOptions, Deployment, DeploymentSpec, DriverKind, Name,
+    Network, ObjectKind, Process, Targets, Value, ValuePart, Volume, Workload,
+    catalog::sidecar::override_of,
+    deployment::{settings::ProfileSelection, workload::workload},
+    limits::CLUSTER_OVERRIDES_MAX,
+    named_secrets, stand_ins,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Each need, as its field and its text for people, with the position of an application that has it.
+type Needs = BTreeMap<(&'static str, String), usize>;
+
+impl Deployer<'_> {
+    /// The specs whose needs a deployment may have: the last one of somebody else, and the deployer's own since then.
+    /// So it can take back its update, but not an operator's restriction.
+    pub(super) fn granted_specs<'b>(&self, row: &'b Deployment) -> Vec<&'b DeploymentSpec> {
+        let earlier = row.revisions.iter().rev().map(|past| (&past.spec, &past.note.by));
+        let (mut specs, caller) = (Vec::new(), self.caller.to_string());
+        for (spec, author) in std::iter::once((&row.spec, &row.note.by)).chain(earlier) {
+            specs.push(spec);
+            if *author != caller {
+                break;
+            }
+        }
+        specs
+    }
+
+    /// Compares the needs on each kind of cluster, because an override may hide one of the package.
+    pub(super) fn check_needs(&self, row: &Deployment, spec: &DeploymentSpec) -> CheckResult {
+        if spec.on_clusters.len() > CLUSTER_OVERRIDES_MAX {
+            return Err(Self::refusal("spec.on_clusters", "have so many overrides"));
+        }
+        let mut all: Vec<&Targets> = Vec::new();
+        for own in [&row.spec, spec] {
+            let of_applications = own.overrides.values().filter_map(|one| one.targets.as_ref());
+            for targets in own.on_clusters.iter().map(|one| &one.clusters).chain(of_applications) {
+                if !all.contains(&targets) {
+                    all.push(targets);
+                }
+            }
+        }
+        // A kind is the targets that include a cluster. A future one may be in none of them, or in any one.
+        let mut kinds = BTreeSet::from_iter((0..all.len()).map(|at| vec![at]).chain([Vec::new()]));
+        for ((.., name), _) in self.state.deployment_clusters_of(self.tenant, &row.meta.name) {
+            let Some(cluster) = self.state.cluster(self.tenant, name) else { continue };
+            kinds.insert((0..all.len()).filter(|at| all[*at].includes(name, cluster)).collect());
+        }
+        let granted = self.granted_specs(row);
+        for kind in kinds {
+            let among = Vec::from_iter(kind.into_iter().map(|at| all[at]));
+            let mut further = self.needs(row, spec, &among);
+            for earlier in &granted {
+                if !further.is_empty() {
+                    let had = self.needs(row, earlier, &among);
+                    further.retain(|need, _| !had.contains_key(need));
+                }
+            }
+            if let Some(((field, need), position)) = further.pop_first() {
+                let field = format!("spec.applications[{position}].{field}");
+                return Err(Self::refusal(&field, &format!("give {} {need}", row.meta.name)));
+            }
+        }
+        Ok(())
+    }
+
+    /// The needs of a spec on a cluster that is `among` these targets.
+    fn needs(&self, row: &Deployment, spec: &DeploymentSpec, among: &[&Targets]) -> Needs {
+        let mut needs = Needs::new();
+        let Some(package) = self.state.package_of(self.tenant, spec) else { return needs };
+        let entries = || spec.on_clusters.iter().filter(|entry| among.contains(&&entry.clusters));
+        let choice = ProfileSelection::new(package, spec, entries());
+        for (position, application) in package.applications.iter().enumerate() {
+            let (name, lead) = (&application.name, application.lead());
+            let targets = spec.overrides.get(lead).and_then(|own| own.targets.as_ref());
+            if targets.is_some_and(|own| !among.contains(&own)) {
+                continue;
+            }
+            let mut own = workload(package, &choice.configured(application), spec);
+            own.choose_user(row.inherited_root.contains(name));
+            for change in entries().filter_map(|entry| override_of(&entry.overrides, name, lead)) {
+                own.env.extend(change.env.clone());
+                change.process.apply(own.driver, &mut own.process);
+            }
+            let mut add = |field: &'static str, need: String| {
+                needs.entry((field, need)).or_insert(position);
+            };
+            for requirement in choice.profile.iter().flat_map(|profile| &profile.requires) {
+                add("requires", format!("the required package {requirement}"));
+            }
+            of_application(application, &own, &mut add);
+            of_process((&row.meta.name, name), &own, &mut add);
+            self.of_values(row, &own, &mut add);
+        }
+        needs
+    }
+
+    fn of_values(
+        &self,
+        row: &Deployment,
+        own: &Workload,
+        add: &mut impl FnMut(&'static str, String),
+    ) {
+        let is_password = |name: &Name| {
+            let at = (self.tenant.clone(), ObjectKind::Secret, name.clone());
+            let owner = self.state.objects.get(&at).and_then(|secret| owner_of(secret, "compose"));
+            owner.is_some_and(|owner| {
+                owner == row.meta.name.as_str()
+                    || owner == row.spec.package.as_str() && self.owns_package(owner)
+            })
+        };
+        let of_migrations = own.process.migrations.iter().flat_map(|one| one.env.values());
+        let values = Vec::from_iter(own.env.values().chain(of_migrations));
+        let named = named_secrets(values.iter().copied()).map(|(name, key)| (name.clone(), key));
+        let of_chart = own.process.chart.documents().flat_map(|text| stand_ins(text));
+        for (name, key) in named.chain(of_chart).filter(|(name, _)| !is_password(name)) {
+            add("env", format!("the key {key} of secret {name}"));
+        }
+        for value in values {
+            match value {
+                Value::DatabaseRef { name, field } => {
+                    use crate::DatabaseField::{Owner, OwnerPassword, OwnerUrl};
+                    add("env", format!("the database {name}"));
+                    if matches!(field, Owner | OwnerPassword | OwnerUrl) {
+                        add("env", format!("the owner of database {name}"));
+                    }
+                }
+                Value::Literal(_) | Value::SecretRef { .. } | Value::Joined(_) => {}
+            }
+            for part in value.parts() {
+                match part {
+                    ValuePart::SiteSecret { pattern, key } => {
+                        add("env", format!("the key {key} of secret {pattern}"));
+                    }
+                    ValuePart::Text(_) | ValuePart::Secret { .. } => {}
+                }
+            }
+        }
+    }
+}
+
+// The functions below name each field, so that a new one has to choose its side.
+
+fn of_application(
+    application: &Application,
+    own: &Workload,
+    add: &mut impl FnMut(&'static str, String),
+) {
+    let Application {
+        driver,
+        zones,
+        process,
+        name: _,
+        version: _,
+        num_partitions: _,
+        artifacts: _,
+        limits: _,
+        on_disconnect: _,
+        stop_grace_ms: _,
+        env: _,
+        serving: _,
+    } = application;
+    add("driver", format!("the driver {driver:?}").to_lowercase());
+    let hosts = &*process.host_selector;
+    add("host_selector", format!("the hosts with the labels {hosts:?} in the zones {zones:?}"));
+    if *process.failover_without_data == Some(true) {
+        add("failover_without_data", format!("a failover of {} without data", application.name));
+    }
+    // Host paths have needs of their own, which say whether they are writable.
+    for grant in own.grants().iter().filter(|grant| !matches!(grant, crate::Grant::HostPath(_))) {
+        add("container", format!("the permission {grant}"));
+    }
+}
+
+fn of_process(
+    (deployment, application): (&Name, &Name),
+    own: &Workload,
+    add: &mut impl FnMut(&'static str, String),
+) {
+    let Process {
+        volumes,
+        devices,
+        network,
+        address,
+        chart,
+        container,
+        command: _,
+        args: _,
+        user: _,
+        working_dir: _,
+        stop_signal: _,
+        files: _,
+        after: _,
+        namespace: _,
+        correct_drift: _,
+        file_options: _,
+        after_tasks: _,
+        migrations: _,
+        stop_after_ms: _,
+        group: _,
+        host_selector: _,
+        depends_on: _,
+        restart: _,
+        sidecar_of: _,
+        reservations: _,
+        failover_without_data: _,
+    } = &*own.process;
+    volumes.iter().for_each(|volume| of_volume(volume, add));
+    for device in devices.iter().chain(devices_of(container)) {
+        add("devices", format!("the device {device}"));
+    }
+    if !address.is_empty() {
+        add("address", format!("the address {}", address.as_str()));
+    }
+    match &**network {
+        Some(network) => of_network(application, network, add),
+        None if own.driver == DriverKind::Container => add("network", "the host's network".into()),
+        None => {}
+    }
+    if own.driver == DriverKind::Helm {
+        let (release, namespace) =
+            own.process.release_of(deployment.as_str(), application.as_str());
+        add("namespace", format!("the release {release} in namespace {namespace}"));
+        of_chart(chart, add);
+    }
+}
+
+/// Capabilities, groups, priorities and privileged mode are among [`Workload::grants`].
+fn devices_of(options: &ContainerOptions) -> impl Iterator<Item = &String> {
+    let ContainerOptions {
+        device_paths,
+        without_init: _,
+        cap_add: _,
+        groups: _,
+        privileged: _,
+        tmpfs: _,
+        shm_size_bytes: _,
+        read_only_root: _,
+        tmpfs_options: _,
+        cap_drop: _,
+        sysctls: _,
+        ulimits: _,
+        extra_hosts: _,
+        hostname: _,
+        dns: _,
+        pids_limit: _,
+        tty: _,
+        stdin_open: _,
+        file_permissions: _,
+    } = options;
+    device_paths.values()
+}
+
+fn of_volume(volume: &Volume, add: &mut impl FnMut(&'static str, String)) {
+    let Volume {
+        host_path,
+        read_only,
+        name,
+        external,
+        path: _,
+        content: _,
+        sub_path: _,
+        no_copy: _,
+        secret_files: _,
+    } = volume;
+    if !host_path.is_empty() && !volume.is_always_offered() {
+        add("volumes", format!("the host path {host_path}"));
+        if !read_only {
+            add("volumes", format!("the host path {host_path} for writing"));
+        }
+    }
+    if let Some(name) = name.as_ref().filter(|_| **external) {
+        add("volumes", format!("the external volume {name}"));
+    }
+}
+
+fn of_network(application: &Name, network: &Network, add: &mut impl FnMut(&'static str, String)) {
+    let Network {
+        shared,
+        aliases,
+        host_loopback,
+        host,
+        subnet: _,
+        addresses: _,
+        internal: _,
+        publish: _,
+        networks: _,
+        disabled: _,
+    } = network;
+    if **host_loopback {
+        add("network", "the host's loopback ports".into());
+    }
+    if **host {
+        add("network", "the host's network".into());
+    }
+    for shared in shared.iter() {
+        for name in aliases.iter().map(String::as_str).chain([application.as_str()]) {
+            add("network", format!("the name {name} in the shared network {shared}"));
+        }
+    }
+}
+
+fn of_chart(chart: &ChartSpec, add: &mut impl FnMut(&'static str, String)) {
+    let ChartSpec {
+        namespace_labels,
+        namespace_annotations,
+        values: _,
+        set: _,
+        secrets: _,
+        release: _,
+        timeout_ms: _,
+        ignored_resources: _,
+        skip_crds: _,
+        images: _,
+    } = chart;
+    for (key, value) in namespace_labels.iter().chain(namespace_annotations) {
+        add("namespace", format!("{key}={value} on its namespace"));
+    }
+}

@@ -1,0 +1,68 @@
+//! Keeps a deployer from looking up, and from copying, the images of others.
+
+use super::{Artifacts, charts::ImageLocation, pull::copied_to, upstream::UpstreamLocation};
+use artifact::Reference;
+use consensus::Ledger;
+use model::{Caller, Deployer, Name, Repository};
+use node_core::grpc_status::rejected;
+use tokio::time::Instant;
+use tonic::Status;
+
+impl Artifacts {
+    /// Rejects the name of an image that the caller, if it is a deployer, may not run.
+    pub async fn check_name(
+        &self,
+        by: (&Name, &Caller),
+        name: &str,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        let ((tenant, caller), context) = (by, self.context());
+        if !context
+            .ledger
+            .read(|state| context.deployer(state, tenant, caller).is_some_and(|own| own.is_bound()))
+        {
+            return Ok(());
+        }
+        context.linearize(deadline).await?;
+        // The search for a chart's version lists the tags of its repository.
+        let place = name.strip_prefix("oci://").or(name.strip_prefix("helm://")).unwrap_or(name);
+        let parts = place.rsplit_once(':').filter(|(_, version)| !version.contains('/'));
+        if let Ok(reference) = Reference::read(parts.map_or(place, |(chart, _)| chart)) {
+            self.check_repositories(by, &self.pushed(tenant, &reference))?;
+        }
+        match self.locate(tenant, name).await? {
+            ImageLocation::Classic(chart) => {
+                let copy = Repository::new(&chart.repository_of_copy()).ok();
+                self.check_repositories(by, copy.as_slice())
+            }
+            ImageLocation::Image(reference) => match &self.pushed(tenant, &reference)[..] {
+                [] => self.check_copy(by, &reference),
+                pushed => self.check_repositories(by, pushed),
+            },
+        }
+    }
+
+    /// The existing repositories of the tenant that a name may mean.
+    fn pushed(&self, tenant: &Name, reference: &Reference) -> Vec<Repository> {
+        let mut reference = reference.clone();
+        reference.registry.take_if(|registry| *registry == self.context().web_addr());
+        let mut all = self.own_repositories(tenant, &reference);
+        self.context().ledger.read(|state| {
+            all.retain(|repository| state.contents_of(tenant, repository).next().is_some());
+        });
+        all
+    }
+
+    /// [`Artifacts::check_name`] for an image of another registry.
+    pub(crate) fn check_copy(&self, by: (&Name, &Caller), name: &Reference) -> Result<(), Status> {
+        let place = self.registries(|state| UpstreamLocation::of(state, by.0, name));
+        self.check_repositories(by, copied_to(&place).as_slice())
+    }
+
+    fn check_repositories(&self, by: (&Name, &Caller), all: &[Repository]) -> Result<(), Status> {
+        let (state, _) = self.context().fork();
+        let deployer = self.context().deployer(&state, by.0, by.1).filter(Deployer::is_bound);
+        let Some(deployer) = deployer else { return Ok(()) };
+        all.iter().try_for_each(|repository| deployer.check_source(repository)).map_err(rejected)
+    }
+}
