@@ -112,6 +112,7 @@ impl Twin {
         // The hosts have no sessions, and must not be lost during the test.
         config.lease.ttl_ms = 3_600_000;
         config.artifacts.uploads_max = 1_000;
+        config.web.public_url = format!("https://{}", requests::PUBLIC_HOST);
         let clock = Arc::new(StoppedClock(state.globals.time));
         let mut context = context(config, state, clock, folder.path());
         let entropy = Arc::new(CountingEntropy::default());
@@ -387,7 +388,8 @@ async fn check_difference(twins: &[Twin; 2], findings: &mut Findings) {
 
 #[tokio::test]
 async fn limited_callers_cannot_tell_two_fleets_apart() {
-    let (schema, written) = (Schema::load().unwrap(), requests::written());
+    let pushed = Box::pin(push_container(&Box::pin(start()).await, ("shop", "1"), "shop")).await;
+    let (schema, written) = (Schema::load().unwrap(), requests::written(&pushed));
     let mut methods = Vec::from_iter(TABLE.iter().map(|(path, rule)| {
         let method = path.trim_start_matches("/muster.v1.");
         (method, rule, Requests::of(&schema, method, &written))

@@ -9,6 +9,8 @@ use model::ObjectKind;
 use node_core::testing::{digest, image_bytes};
 use serde_json::{Value, json};
 
+/// The address of both nodes.
+pub(super) const PUBLIC_HOST: &str = "muster.example.com";
 /// A permitted name, one that both fleets may hide, and one that only the first fleet has.
 const SITES: [&str; 3] = ["meyer-1", "huber-1", "covert-ant-1"];
 const DEPLOYMENTS: [&str; 3] = ["shop", "menuboard", "covert-ant"];
@@ -182,8 +184,17 @@ fn manifest(own: &str) -> Value {
 }
 
 /// Valid requests that need several fields or an earlier call. Each caller begins with them, in this order.
-pub(super) fn written() -> Vec<(&'static str, Value)> {
+/// `pushed` is the digest of the image `shop:1`.
+pub(super) fn written(pushed: &str) -> Vec<(&'static str, Value)> {
     let (shop, bytes) = ("tenants/acme/deployments/shop", image_bytes());
+    let application = json!({"name": "web", "version": "2", "driver": "exec", "num_partitions": 1,
+        "artifacts": {"main": digest(1).to_string()}, "on_disconnect": "keep_running", "stop_grace_ms": 1_000,
+        "limits": {"cpu_millis": 100, "memory_bytes": 16_777_216}});
+    let package =
+        json!({"resource": "tenants/acme/packages/shop/versions/2", "applications": [application]});
+    // The node looks for a name with its own address nowhere else.
+    let image =
+        |own: &str| json!({"tenant": "acme", "reference": format!("{PUBLIC_HOST}/acme/{own}:1")});
     let digest = artifact::Digest::of(&bytes);
     let (id, digest) = (format!("acme-{}", digest.to_hex()), digest.to_string());
     let silence = |spec: Value| json!({"tenant": "acme", "duration": "1h", "spec": spec});
@@ -196,7 +207,10 @@ pub(super) fn written() -> Vec<(&'static str, Value)> {
         ("Deployments/Promote", json!({"resource": shop, "generation": 2, "force": true})),
         ("Deployments/Rollback", json!({"resource": shop})),
         ("Deployments/Deploy", json!({"tenant": "acme", "name": "shop", "package": "shop@1"})),
-        ("Deployments/Apply", json!({"deployment": draft("shop")})),
+        ("Packages/Apply", json!({"package": package})),
+        ("Artifacts/Resolve", image("shop")),
+        ("Artifacts/Resolve", image("covert-ant")),
+        ("Artifacts/Download", json!({"tenant": "acme", "digest": pushed})),
         (
             "Artifacts/BeginUpload",
             json!({"tenant": "acme", "digest": digest, "size_bytes": bytes.len()}),
