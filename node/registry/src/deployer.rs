@@ -42,11 +42,16 @@ impl Artifacts {
         }
     }
 
-    /// The existing repositories of the tenant that a name may mean.
+    /// The repositories of the tenant that a name may mean.
     fn pushed(&self, tenant: &Name, reference: &Reference) -> Vec<Repository> {
         let mut reference = reference.clone();
         reference.registry.take_if(|registry| *registry == self.context().web_addr());
         let mut all = self.own_repositories(tenant, &reference);
+        // Such a name means no other registry, and its refusal must not tell whether the repository exists.
+        let web = &self.context().config.web;
+        if reference.registry.as_deref().is_some_and(|registry| web.is_public_registry(registry)) {
+            return all;
+        }
         self.context().ledger.read(|state| {
             all.retain(|repository| state.contents_of(tenant, repository).next().is_some());
         });
