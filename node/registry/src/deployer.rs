@@ -42,16 +42,13 @@ impl Artifacts {
         }
     }
 
-    /// The repositories of the tenant that a name may mean.
+    /// The repositories of the tenant that a name means. With the address of this registry, a missing one counts too.
     fn pushed(&self, tenant: &Name, reference: &Reference) -> Vec<Repository> {
-        let mut reference = reference.clone();
-        reference.registry.take_if(|registry| *registry == self.context().web_addr());
-        let mut all = self.own_repositories(tenant, &reference);
-        // Such a name means no other registry, and its refusal must not tell whether the repository exists.
-        let web = &self.context().config.web;
-        if reference.registry.as_deref().is_some_and(|registry| web.is_public_registry(registry)) {
-            return all;
+        if self.is_here(reference) {
+            let inner = reference.repository.strip_prefix(&format!("{tenant}/"));
+            return Vec::from_iter(Repository::new(inner.unwrap_or(&reference.repository)).ok());
         }
+        let mut all = self.own_repositories(tenant, reference);
         self.context().ledger.read(|state| {
             all.retain(|repository| state.contents_of(tenant, repository).next().is_some());
         });

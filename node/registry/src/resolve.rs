@@ -239,10 +239,15 @@ impl Artifacts {
         reference.registry.as_deref().is_some_and(|registry| web.is_public_registry(registry))
     }
 
+    /// Whether a name has the address of this registry.
+    pub(crate) fn is_here(&self, reference: &Reference) -> bool {
+        self.is_public(reference)
+            || reference.registry.as_ref() == Some(&self.inner.context.web_addr())
+    }
+
     /// Rejects a name that can only mean the cluster's own registry: another registry might have something else under it.
     pub(crate) fn check_own(&self, tenant: &Name, reference: &Reference) -> Result<(), Status> {
-        let is_here = self.is_public(reference)
-            || reference.registry.as_ref() == Some(&self.inner.context.web_addr());
+        let is_here = self.is_here(reference);
         let own = reference.repository.strip_prefix(tenant.as_str());
         let inner = own.and_then(|rest| rest.strip_prefix('/')).unwrap_or(&reference.repository);
         let Ok(repository) = Repository::new(inner) else { return Ok(()) };

@@ -2,6 +2,7 @@
 
 mod consent;
 mod content_versions;
+mod deployer;
 mod schedules;
 mod secrets;
 mod sheets;

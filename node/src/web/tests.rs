@@ -1,6 +1,7 @@
 //! The web port's answers, as its clients see them, over a real content store.
 
 mod console;
+mod deployer;
 mod hooks;
 mod limits;
 mod metrics;

@@ -1,0 +1,74 @@
+//! The repositories and tags of a deployer.
+
+use super::*;
+use api::v1::{self, deploy_request::Source, deployments_client::DeploymentsClient};
+use model::RoleLimit;
+use node_core::testing::{cluster, operator};
+
+async fn deploy(node: &TestNode, caller: &str, deployment: &str, image: &str) -> tonic::Code {
+    let clusters = v1::targets::Targets::Clusters(v1::ClusterNames { names: vec!["north".into()] });
+    let request = v1::DeployRequest {
+        tenant: "acme".into(),
+        name: deployment.into(),
+        // The name of its package.
+        app: deployment.into(),
+        source: Some(Source::Image(image.into())),
+        targets: Some(v1::Targets { targets: Some(clusters) }),
+        ..Default::default()
+    };
+    let mut client = DeploymentsClient::new(node.client(Some(operator(caller))));
+    Box::pin(client.deploy(request)).await.err().map_or(tonic::Code::Ok, |status| status.code())
+}
+
+#[tokio::test]
+async fn deployer_has_only_the_repositories_of_its_deployments() {
+    let node = start().await;
+    node.decide(cluster("acme", "north")).await;
+    let mut digests = Vec::new();
+    for (at, layer) in
+        [(("web", "1"), "a"), (("web", "2"), "b"), (("web", "3"), "c"), (("shop-pay", "1"), "d")]
+    {
+        digests.push(push_container(&node, at, layer).await);
+    }
+    for (deployment, image) in [("shop", "web:1"), ("kiosk", "web:2"), ("billing", "shop-pay:1")] {
+        assert_eq!(deploy(&node, "ci", deployment, image).await, tonic::Code::Ok);
+    }
+    let pipeline = client(&node, "pipeline", Role::Viewer).await;
+    let limit = RoleLimit { deployments: [name("shop")].into(), ..RoleLimit::default() };
+    node.decide(Command::bind_limited(name("pipeline"), name("acme"), Role::Deployer, limit)).await;
+
+    let manifest = pipeline.get("/v2/acme/web/manifests/3").await.body;
+    let layer = Digest::of(b"d");
+    let mount = format!("shop/blobs/uploads/?mount={layer}");
+    let (blob, mount_from) = (format!("shop/blobs/{layer}"), format!("{mount}&from=acme/shop-pay"));
+    for (method, path, status) in [
+        ("GET", "web/tags/list", 200),
+        ("PUT", "web/manifests/4", 201),
+        ("PUT", "web/manifests/1", 201),
+        ("PUT", "web/manifests/2", 403),
+        ("DELETE", "web/manifests/4", 403),
+        ("POST", "shop/api/blobs/uploads/", 202),
+        ("POST", "shop-api/blobs/uploads/", 202),
+        ("POST", "shopping/blobs/uploads/", 403),
+        ("POST", "shop-pay/blobs/uploads/", 403),
+        ("POST", "docker.io/library/web/blobs/uploads/", 403),
+        ("GET", "shop-pay/manifests/1", 403),
+        ("GET", "missing/manifests/1", 403),
+        // An upload begins instead of a mount.
+        ("POST", mount.as_str(), 202),
+        ("POST", mount_from.as_str(), 202),
+        ("GET", blob.as_str(), 404),
+    ] {
+        let (path, headers) = (format!("/v2/acme/{path}"), [("content-type", MANIFEST)]);
+        let body = if method == "PUT" { manifest.clone() } else { Bytes::new() };
+        let answer = pipeline.send((method, &path), &headers, body).await;
+        assert_eq!(answer.status, status, "{method} {path}: {:?}", answer.body);
+    }
+    let shipped = pipeline.push_blob("acme/volume-content", b"file").await;
+    assert_eq!(pipeline.get(&format!("/v2/acme/volume-content/blobs/{shipped}")).await.status, 404);
+
+    for image in ["shop-pay:1", "shop-pay:2", digests[3].as_str()] {
+        assert_eq!(deploy(&node, "pipeline", "shop", image).await, tonic::Code::PermissionDenied);
+    }
+    assert_eq!(deploy(&node, "pipeline", "shop", "web:4").await, tonic::Code::Ok);
+}
