@@ -84,7 +84,7 @@ def work(tab):
     expect(tab.page.locator(".log").first).to_contain_text("count=")
     tab.check("job-limited")
     tab.press("Restart")
-    tab.confirm("Restart on 1 cluster")
+    tab.confirm("Restart")
     tab.open("acme/silences")
     tab.press("Create a silence")
     tab.fill("Name of the cluster", "harbour")
