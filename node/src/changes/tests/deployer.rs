@@ -107,6 +107,11 @@ async fn fleet() -> TestNode {
     for command in [container, host("acme", "h1"), south, twin, binding] {
         node.decide(command).await;
     }
+    let requiring = "kind: Package, metadata: {name: till}, spec: {version: '2', \
+        applications: [{name: web, version: '1', driver: exec, image: 'IMAGE'}], \
+        profiles: [{name: usual, requires: [{package: shop, version: '1'}]}]}";
+    ask(&node, "ann", Ask::Apply(requiring)).await.unwrap();
+    node.decide(package("acme", "till", digest(1))).await;
     for secret in ["own", "prod"].map(name) {
         let set = set_command(&node.context, &state(&node), (&tenant, &secret), &[("k", "v")]);
         node.decide(set.unwrap()).await;
@@ -132,6 +137,8 @@ fn refusals() -> Vec<(Ask, &'static str, &'static str)> {
         (deploy("shop", project("x"), false), "name", other),
         (deploy("till", Source::Package("hidden@1".into()), false), "package", "do not have"),
         (deploy("till", Source::Package("shop@1".into()), false), "package", "change the package"),
+        (deploy("till", Source::Package("till@1".into()), false), "driver", "driver exec"),
+        (deploy("till", Source::Package("till@2".into()), false), "requires", "are required"),
         (deploy("till", Source::KeepVersion(true), true), "now", "freezes"),
         (rollback("tenants/acme/deployments/shop", 0), "name", other),
         (rollback(TILL, 1), "container", "privileged"),
