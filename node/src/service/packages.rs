@@ -10,7 +10,12 @@ use api::{
     v1::{self, document::Draft, packages_server::Packages as Service, resource::Resource},
 };
 use model::Key;
-use node_core::{consistency::ReadRequest, page::Page, rows::first_name};
+use node_core::{
+    consistency::ReadRequest,
+    grpc_status::of_rejection,
+    page::Page,
+    rows::{first_name, unknown},
+};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use tonic::{Request, Response, Status};
 
@@ -21,7 +26,18 @@ pub(crate) struct Packages(pub(crate) ResourceApi, pub(crate) ChangeApplier);
 impl Service for Packages {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Package>, Status> {
         let call = self.0.context.granted_within_limits(request).await?;
-        match self.0.get(&call, v1::Kind::Package).await? {
+        let (found, state, _) = self.0.get_with_state(&call, v1::Kind::Package).await?;
+        // The profiles of a package may be those of hidden sites.
+        if let Some(limits) = state.narrowed_to()
+            && let Ok(key) = api::resource::parse("resource", &call.request.resource)
+            && let Key::Package(tenant, name, _) = &key
+            && !state
+                .deployments_of(tenant)
+                .any(|row| row.spec.package == *name && limits.permits_deployment(&row.meta.name))
+        {
+            return Err(of_rejection(&unknown(&key)));
+        }
+        match found {
             Resource::Package(found) => Ok(Response::new(found)),
             _ => Err(Status::internal("unexpected kind of resource")),
         }

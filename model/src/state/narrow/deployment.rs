@@ -49,6 +49,14 @@ impl Narrowing<'_> {
         let specs = |row: &Deployment| {
             (row.meta.generation, Vec::from_iter(row.specs().map(|(at, ..)| at)))
         };
+        // A label can reveal an override within one generation, and the index of workloads has to follow.
+        let both = view.deployments.get(&at).zip(row.as_ref()).filter(|_| !is_whole);
+        let has_other_overrides = both.is_some_and(|(was, is)| {
+            was.specs().zip(is.specs()).any(|(was, is)| was.2.overrides != is.2.overrides)
+        });
+        if has_other_overrides {
+            view.put_deployment(at.clone(), None);
+        }
         let is_respecified = view.deployments.get(&at).map(specs) != row.as_ref().map(specs);
         // The index of workloads needs the packages.
         for (.., spec) in row.iter().filter(|_| is_respecified).flat_map(Deployment::specs) {
@@ -169,36 +177,41 @@ impl<'a> VisibleParts<'a> {
         cut_targets((self.view, self.tenant), targets, |name| self.has(name))
     }
 
+    fn includes_any(&self, targets: &Targets) -> bool {
+        if let Targets::Clusters(names) = targets {
+            return names.iter().any(|name| self.has(name));
+        }
+        self.all.keys().any(|name| {
+            let cluster = self.view.cluster(self.tenant, name);
+            cluster.is_some_and(|cluster| targets.includes(name, cluster))
+        })
+    }
+
+    /// The common overrides, without the settings of applications that run only on hidden clusters.
     fn overrides(&self, all: &BTreeMap<Name, Override>) -> BTreeMap<Name, Override> {
         let mut all = all.clone();
-        for targets in all.values_mut().filter_map(|changes| changes.targets.0.as_mut()) {
-            *targets = self.targets(targets);
+        for (application, changes) in &mut all {
+            let Some(targets) = changes.targets.0.take() else { continue };
+            let mut jobs = self.view.jobs_of(self.tenant, &self.row.meta.name);
+            if self.includes_any(&targets) || jobs.any(|(key, _)| key.application == *application) {
+                changes.targets.0 = Some(self.targets(&targets));
+            } else {
+                *changes = Override::default();
+                changes.targets.0 = Some(Targets::Clusters(Default::default()));
+            }
         }
         all
     }
 
     /// An entry of `on_clusters`. That of other clusters is left out, or emptied if positions count.
     fn entry(&self, entry: &ClusterOverride) -> Option<ClusterOverride> {
-        let is_selected = |name: &&Name| {
-            let cluster = self.view.cluster(self.tenant, name);
-            cluster.is_some_and(|cluster| entry.clusters.includes(name, cluster))
-        };
-        let is_used = match &entry.clusters {
-            Targets::Clusters(names) => names.iter().any(|name| self.has(name)),
-            _ => self.all.keys().any(is_selected),
-        };
-        if !is_used && !self.kept.contains(&entry) {
+        if !self.includes_any(&entry.clusters) && !self.kept.contains(&entry) {
             let (overrides, profile, parameters) = Default::default();
             let clusters = Targets::Required;
             let empty = ClusterOverride { clusters, overrides, profile, parameters };
             return self.has_positions.then_some(empty);
         }
-        Some(ClusterOverride {
-            clusters: self.targets(&entry.clusters),
-            overrides: self.overrides(&entry.overrides),
-            profile: entry.profile.clone(),
-            parameters: entry.parameters.clone(),
-        })
+        Some(ClusterOverride { clusters: self.targets(&entry.clusters), ..entry.clone() })
     }
 
     fn spec(&self, spec: &DeploymentSpec) -> DeploymentSpec {

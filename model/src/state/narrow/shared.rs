@@ -141,6 +141,14 @@ impl Narrowing<'_> {
             ObjectSpec::BackupPolicy(policy) => {
                 policy.deployments.retain(|name, _| view.deployment(tenant, name).is_some());
             }
+            // `present` lists all cases of an alert, whatever the place of the silence.
+            ObjectSpec::Silence(silence) if !silence.cases.is_empty() => {
+                let alert = &silence.alert;
+                silence.cases.0.retain(|case| case == alert || self.shows_case(view, case));
+                if silence.cases.is_empty() {
+                    return None;
+                }
+            }
             _ => {}
         }
         let control = TaskControl {
@@ -176,6 +184,24 @@ impl Narrowing<'_> {
             | ObjectSpec::LogSink(_)
             | ObjectSpec::GitSource(_)
             | ObjectSpec::HostConfig(_) => false,
+        }
+    }
+
+    /// A case is a resource, `DEPLOYMENT/CLUSTER/..` for a job or volume, or `KIND/DEPLOYMENT/..` for a problem.
+    fn shows_case(self, view: &State, case: &str) -> bool {
+        let (tenant, mut names) = (self.tenant, case.split('/').map(Name::new));
+        match (names.next(), names.next()) {
+            (Some(Ok(name)), None) => {
+                view.host(tenant, &name).is_some()
+                    || view.cluster(tenant, &name).is_some()
+                    || view.deployment(tenant, &name).is_some()
+            }
+            (Some(Ok(first)), Some(Ok(second))) => {
+                self.whole.deployment(tenant, &first).is_none()
+                    && self.limits.permits_deployment(&second)
+                    || view.deployment_clusters.contains(&(tenant.clone(), first, second))
+            }
+            _ => false,
         }
     }
 

@@ -162,3 +162,51 @@ async fn last_lines_stay_with_the_cluster_of_their_job() {
         assert_eq!(found.unwrap().into_inner().failures.len(), expected, "{who}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn settings_of_hidden_sites_are_in_no_override_package_or_silence() {
+    let (fixture, _, _agent) = Box::pin(start()).await;
+    let only_south = model::Override {
+        env: [("PIN".to_owned(), model::Value::Literal("of-south".to_owned()))].into(),
+        targets: Some(Targets::Selector(franchise("lee"))).into(),
+        ..Default::default()
+    };
+    let kiosk = DeploymentSpec {
+        targets: Targets::Clusters([name("north"), name("south")].into()),
+        overrides: [(name("web"), only_south)].into(),
+        ..spec("shop", "north")
+    };
+    let package = format!("packages/shop/versions/{}", kiosk.version);
+    fixture.asks(deployment("acme", "kiosk", kiosk)).await;
+    let silence = model::Silence {
+        cluster: Some(name("north")),
+        alert: "lost".to_owned(),
+        cases: BTreeSet::from(["edge", "south", OWN, HIDDEN].map(str::to_owned)).into(),
+        until: Some(fixture.context.clock.now().plus_ms(60_000)),
+        reason: "closed".to_owned(),
+        ..Default::default()
+    };
+    let spec = Box::new(model::ObjectSpec::Silence(silence));
+    fixture.asks(Command::ApplyObject { tenant: name("acme"), draft: draft("closed"), spec }).await;
+
+    let get = |path: &str| v1::GetRequest {
+        resource: format!("tenants/acme/{path}"),
+        ..Default::default()
+    };
+    let channel = fixture.channel(operator("meyer"));
+    let mut deployments = v1::deployments_client::DeploymentsClient::new(channel.clone());
+    let shown = format!("{:?}", deployments.get(get("deployments/kiosk")).await.unwrap().get_ref());
+    assert!(!shown.contains("south") && !shown.contains("\"lee\""), "{shown}");
+    let mut packages = v1::packages_client::PackagesClient::new(channel.clone());
+    assert_eq!(reason(packages.get(get(&package)).await), "UNKNOWN_PACKAGE");
+    let (tenant, kind) = ("acme".to_owned(), "silences".to_owned());
+    let asked = v1::ListObjectsRequest { tenant, kind, ..Default::default() };
+    let listed = v1::objects_client::ObjectsClient::new(channel).list(asked).await;
+    let shown = format!("{:?}", listed.unwrap().get_ref());
+    assert!(shown.contains("edge") && shown.contains(OWN) && !shown.contains("south"), "{shown}");
+
+    let mut deployments =
+        v1::deployments_client::DeploymentsClient::new(fixture.channel(operator("lee")));
+    let shown = format!("{:?}", deployments.get(get("deployments/kiosk")).await.unwrap().get_ref());
+    assert!(shown.contains("of-south"), "{shown}");
+}
