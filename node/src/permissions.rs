@@ -94,7 +94,7 @@ pub(crate) fn describe(state: &State, row: &RoleBinding) -> v1::Permission {
     v1::Permission { allows: allows.into_iter().map(str::to_owned).collect(), ..found }
 }
 
-fn is_on(state: &State, tenant: &Name, deployment: &Name, cluster: &Cluster) -> bool {
+pub(crate) fn is_on(state: &State, tenant: &Name, deployment: &Name, cluster: &Cluster) -> bool {
     state.deployment_clusters.contains(&(
         tenant.clone(),
         deployment.clone(),
@@ -102,7 +102,8 @@ fn is_on(state: &State, tenant: &Name, deployment: &Name, cluster: &Cluster) -> 
     ))
 }
 
-fn covers(state: &State, tenant: &Name, limit: &RoleLimit, cluster: &Cluster) -> bool {
+/// Whether a limit shows a cluster, or at least one deployment on it.
+pub(crate) fn covers(state: &State, tenant: &Name, limit: &RoleLimit, cluster: &Cluster) -> bool {
     limit.selects(cluster)
         && (limit.deployments.is_empty()
             || limit.deployments.iter().any(|own| is_on(state, tenant, own, cluster)))

@@ -1,9 +1,10 @@
 //! What the services of single jobs and hosts share for callers whose role is limited.
 
+use crate::permissions;
 use api::BoxStream;
 use consensus::Ledger;
 use futures::{StreamExt, stream};
-use model::{Class, Key, Name, Rejection, Role, RoleLimit, RoleLimits, State};
+use model::{Class, Key, Name, Rejection, Role, RoleLimits, State};
 use node_core::{
     NodeContext,
     access::AuthorizedCall,
@@ -44,8 +45,7 @@ pub(super) fn while_visible<T: Send + Sync + 'static, M: Send + 'static>(
     target: Key,
     inner: BoxStream<'static, Result<M, Status>>,
 ) -> BoxStream<'static, Result<M, Status>> {
-    // A stream that began without a limit ends when its caller gets one.
-    if context.limits_of(&**call).is_none() {
+    if !call.began_limited() {
         return inner;
     }
     let pause = Duration::from_millis(context.config.server.judge_ms);
@@ -74,17 +74,10 @@ pub(super) fn while_visible<T: Send + Sync + 'static, M: Send + 'static>(
 fn permits(state: &State, limits: &RoleLimits, target: &Key) -> bool {
     let covers = |tenant: &Name, cluster: &Name, deployment: Option<&Name>| {
         let Some(row) = state.cluster(tenant, cluster) else { return false };
-        let is_here = |name: &Name| {
-            deployment.is_none_or(|wanted| wanted == name)
-                && state.deployment_clusters.contains(&(
-                    tenant.clone(),
-                    name.clone(),
-                    cluster.clone(),
-                ))
-        };
-        let has_part =
-            |limit: &RoleLimit| limit.selects(row) && limit.deployments.iter().any(is_here);
-        limits.permits_cluster(row) || limits.iter().any(has_part)
+        match deployment.filter(|_| !limits.permits_cluster(row)) {
+            Some(name) => limits.permits(row, name) && permissions::is_on(state, tenant, name, row),
+            None => limits.iter().any(|limit| permissions::covers(state, tenant, limit, row)),
+        }
     };
     match target {
         Key::Job(job) => covers(&job.tenant, &job.cluster, Some(&job.deployment)),

@@ -88,3 +88,20 @@ async fn denials_name_their_target_and_leave_out_removed_nodes() {
     assert_eq!(records[0].resource, "tenants/acme/deployments/d0");
     assert_eq!(records[8].resource, "tenants/acme");
 }
+
+#[tokio::test]
+async fn limited_role_leaves_denials_of_changes_but_not_of_reads() {
+    let node = TestNode::start().await;
+    node.decide(tenant("acme")).await;
+    let limit = model::RoleLimit { deployments: [name("shop")].into(), ..Default::default() };
+    node.decide(Command::bind_limited(name("bob"), name("acme"), Role::Support, limit)).await;
+    let channel = node.client(Some(operator("bob")));
+    let asked = v1::ListEventsRequest { tenant: "acme".to_owned(), ..Default::default() };
+    let events = v1::events_client::EventsClient::new(channel.clone()).list(asked).await;
+    assert_eq!(events.unwrap_err().code(), Code::PermissionDenied);
+    let resource = "tenants/acme/deployments/shop".to_owned();
+    let mut client = v1::deployments_client::DeploymentsClient::new(channel);
+    client.delete(v1::DeleteRequest { resource, ..Default::default() }).await.unwrap_err();
+    let actions = node.context.audit.take_pending().into_iter().map(|own| own.action);
+    assert_eq!(Vec::from_iter(actions), ["call.Deployments.Delete"]);
+}

@@ -19,7 +19,7 @@ use crate::{
 use api::access::{AccessRule, RequiredScope};
 use consensus::Ledger;
 use identity::Principal;
-use model::{Caller, Digest, Name};
+use model::{Caller, Digest, Name, Role};
 use std::{
     sync::{
         Arc,
@@ -333,6 +333,11 @@ impl NodeContext {
         deadline: Instant,
     ) -> Result<(), Status> {
         self.authorize(check, principal, need, deadline).await.inspect_err(|denied| {
+            // Commands such as `describe` try reads that a limit closes. Like reads of hidden rows, they are not recorded.
+            let checked = self.ledger.read(|state| authorized(state, principal, need));
+            if checked == Err(AccessError::Limited { needed: Role::Viewer }) {
+                return;
+            }
             audit::denied_on(
                 self,
                 principal,

@@ -50,6 +50,11 @@ impl<T> AuthorizedCall<T> {
         state.limits_of(&self.caller, tenant, requirement.role.unwrap_or(Role::Viewer))
     }
 
+    /// Whether a limited role admitted the caller. The stream of any other call ends when its caller gets a limit.
+    pub fn began_limited(&self) -> bool {
+        self.auth.is_limited
+    }
+
     /// Whether `state` would admit the caller to a method, at least within limits. It grants nothing.
     pub fn may_call(&self, state: &State, requirement: &AccessRule, tenant: Option<&Name>) -> bool {
         authorized_within_limits(state, self.auth.principal.as_ref(), (requirement, tenant)).is_ok()
