@@ -132,7 +132,7 @@ async fn is_support(session: &Session) -> Result<bool, Failure> {
         && !caller.roles().any(|role| matches!(role, v1::Role::Operator | v1::Role::Admin)))
 }
 
-/// Restarts the running versions on the caller's clusters. Returns the revision of the change.
+/// Restarts the running versions. Returns the revision of the change.
 async fn restart_running(session: &Session, arguments: &RestartArguments) -> Result<u64, Failure> {
     let (kind, name) = (ResourceKind::Deployment, &arguments.name);
     let request = v1::RestartJobRequest {

@@ -4,7 +4,7 @@ use crate::service::limited::{beyond_support, is_operator};
 use api::{convert, reason::bad_field, v1};
 use model::{
     Command, InfrastructureCommand, JobKey, Key, Name, Placement, Rejection, RestartScope, Slot,
-    State, rejection::Code,
+    State,
 };
 use node_core::{
     NodeContext,
@@ -12,7 +12,6 @@ use node_core::{
     grpc_status::rejected,
     rows::{name_in, unknown},
 };
-use std::collections::BTreeSet;
 use tonic::Status;
 
 const ASK: &str = "ask somebody with the role operator";
@@ -49,9 +48,7 @@ pub(super) async fn restart(
     if let Key::Deployment(tenant, deployment) = key {
         context.linearize(call.deadline).await?;
         let (state, _) = context.visible_to(call).await?;
-        let limits = context.limits_of(call);
-        let has_all = limits.is_none_or(|limits| limits.permits_deployment(&deployment));
-        return of_deployment(&state, (tenant, deployment), scope, has_all).map_err(rejected);
+        return of_deployment(&state, (tenant, deployment), scope).map_err(rejected);
     }
     let command = convert::command::restart_job(asked).map_err(rejected)?;
     if scope != RestartScope::default() {
@@ -67,29 +64,21 @@ pub(super) async fn restart(
     Ok(command)
 }
 
-/// The restart of the running versions. Unless the caller `has_all` clusters, it names those that `state` shows.
+/// The restart of the running versions. All clusters of a deployment share it, so the caller needs them all.
 fn of_deployment(
     state: &State,
     (tenant, deployment): (Name, Name),
-    mut scope: RestartScope,
-    has_all: bool,
+    scope: RestartScope,
 ) -> Result<Command, Rejection> {
     if state.deployment(&tenant, &deployment).is_none() {
         return Err(unknown(&Key::Deployment(tenant, deployment)));
     }
-    let clusters: BTreeSet<Name> = state
-        .deployment_clusters_of(&tenant, &deployment)
-        .map(|((.., cluster), _)| cluster.clone())
-        .filter(|cluster| scope.cluster.as_ref().is_none_or(|wanted| wanted == cluster))
-        .collect();
-    // An empty list would mean all clusters.
-    if clusters.is_empty() {
-        let message = format!("{deployment} has no such jobs, so there is nothing to restart");
-        let remedy = format!("see its clusters with `muster rollout status {deployment}`");
-        return Err(Rejection { remedy, ..Code::NotRunning.reject(message).at("cluster") });
-    }
-    if !has_all && scope.cluster.is_none() {
-        scope.among = clusters.into();
+    if state.narrowed_to().is_some_and(|limits| !limits.permits_deployment(&deployment)) {
+        let message = "a role that is limited to some clusters restarts single jobs";
+        let remedy = format!(
+            "run `muster restart JOB`; `muster describe deployment {deployment}` lists them"
+        );
+        return Err(beyond_support("resource", message, &remedy));
     }
     let restart = InfrastructureCommand::Restart { tenant, deployment, scope, now: false };
     Ok(Command::Infrastructure(Box::new(restart)))

@@ -72,14 +72,17 @@ async fn support_restarts_only_its_own_jobs_although_it_may_view_all() {
     let retry = v1::RetryJobRequest { resource, ..Default::default() };
     assert_eq!(reason(jobs.retry(retry).await), "UNKNOWN_JOB");
     assert_eq!(restart(&fixture, &format!("jobs/{HIDDEN}"), None).await, "UNKNOWN_JOB");
-    assert_eq!(restart(&fixture, "deployments/shop", Some("south")).await, "NOT_RUNNING");
+    assert_eq!(restart(&fixture, "deployments/shop", Some("south")).await, "ROLE");
 
     assert_eq!(restart(&fixture, &format!("jobs/{OWN}"), None).await, "");
     assert!(fixture.job(&key).unwrap().placements[0].restarted.0.0 > 0);
+    assert_eq!(restart(&fixture, "deployments/shop", None).await, "ROLE");
+
+    let limit = RoleLimit { deployments: [name("shop")].into(), ..RoleLimit::default() };
+    fixture.as_node(Command::bind_limited(name("meyer"), name("acme"), Role::Support, limit)).await;
     assert_eq!(restart(&fixture, "deployments/shop", None).await, "");
     let (state, _) = fixture.context.fork();
-    let begun = state.deployment(&key.tenant, &key.deployment).unwrap().restart.as_deref().unwrap();
-    assert_eq!((&*begun.scope.among, begun.now), (&BTreeSet::from([name("north")]), false));
+    assert!(!state.deployment(&key.tenant, &key.deployment).unwrap().restart.as_ref().unwrap().now);
 }
 
 #[tokio::test(start_paused = true)]
