@@ -18,12 +18,17 @@ impl Deployer<'_> {
     /// The specs whose needs a deployment may have: the last one of somebody else, and the deployer's own since then.
     /// So it can take back its update, but not an operator's restriction.
     pub(super) fn granted_specs<'b>(&self, row: &'b Deployment) -> Vec<&'b DeploymentSpec> {
-        let earlier = row.revisions.iter().rev().map(|past| (&past.spec, &past.note.by));
-        let (mut specs, caller) = (Vec::new(), self.caller.to_string());
-        for (spec, author) in std::iter::once((&row.spec, &row.note.by)).chain(earlier) {
-            specs.push(spec);
+        let (mut specs, mut author, caller) =
+            (vec![&row.spec], &row.note.by, self.caller.to_string());
+        for past in row.revisions.iter().rev() {
             if *author != caller {
                 break;
+            }
+            author = &past.note.by;
+            // Its version may have been deleted, and stored again with other needs.
+            let package = self.state.package_of(self.tenant, &past.spec);
+            if package.is_some_and(|own| own.meta.spec_revision <= *past.note.revision) {
+                specs.push(&past.spec);
             }
         }
         specs

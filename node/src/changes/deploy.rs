@@ -13,7 +13,7 @@ use manifest::{
     Change, Target,
     deploy::{self, Source, passwords},
 };
-use model::{Name, Parameter, Rejection};
+use model::{Name, Parameter, Rejection, State};
 use node_core::{access::AuthorizedCall, grpc_status::rejected, rows::name_in};
 use tonic::Status;
 
@@ -159,10 +159,12 @@ impl ChangeApplier {
         let preview = request.validate_only;
         let (name, found) = match &request.source {
             Some(Wanted::Image(name)) => {
-                self.context
-                    .ledger
-                    .read(|state| deploy::check_not_a_package(state, &tenant, name, &request))
-                    .map_err(rejected)?;
+                // This hint would tell a deployer of other packages.
+                let hint =
+                    |state: &State| deploy::check_not_a_package(state, &tenant, name, &request);
+                if !options.is_limited {
+                    self.context.ledger.read(hint).map_err(rejected)?;
+                }
                 (name.clone(), self.named_image(&call, &tenant, name, preview).await?)
             }
             Some(Wanted::Descriptor(image)) => {

@@ -85,7 +85,11 @@ pub(super) fn check_losses(reports: &[v1::DeployReport]) -> Result<(), Status> {
 /// Keeps only the parts of an answer that are about the resources of its request.
 pub(super) fn hide_others(response: &mut v1::ApplyResponse) {
     let own = Vec::from_iter(response.outcomes.iter().map(|outcome| &outcome.resource));
-    response.warnings.retain(|warning| own.contains(&&warning.resource));
+    // These are about its own resources, but name other packages, deployments or clusters.
+    let names_others = ["REQUIREMENT_UNMET", "NO_MATCHING_CLUSTER"];
+    response.warnings.retain(|warning| {
+        own.contains(&&warning.resource) && !names_others.contains(&warning.code.as_str())
+    });
     response.reports.retain(|report| own.contains(&&report.resource));
     if let Some(affected) = &mut response.affected {
         affected.deployments.retain(|resource| own.contains(&resource));

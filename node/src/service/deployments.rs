@@ -226,7 +226,9 @@ impl Service for Deployments {
         let revision = before.globals.revision.0;
         // With data it is a batch, whose answer names no resource.
         outcome.resource = format!("tenants/{tenant}/deployments/{name}");
-        outcome.warnings = required::of_rollback(&before, &after, (&tenant, &name));
+        if call.limits(&before).is_none() {
+            outcome.warnings = required::of_rollback(&before, &after, (&tenant, &name));
+        }
         outcome.warnings.extend(crate::changes::drift::warning(&before, &call.request.resource));
         // A repeated request gets its first answer, and the state has its effect already.
         if (*validate_only || outcome.revision > revision)

@@ -227,3 +227,47 @@ async fn rollback_of_a_deployer_does_not_override_a_freeze() {
     let error = ClientError::from(ask(&node, "ci", rollback(TILL, 3)).await.unwrap_err());
     assert_eq!(error.message, "the role deployer cannot roll back a cluster during a freeze");
 }
+
+#[tokio::test]
+async fn version_that_is_stored_again_inherits_no_permission() {
+    let node = Box::pin(fleet()).await;
+    for update in ["args: [one]", "args: [two]", "args: [three]"] {
+        ask(&node, "ci", with(update)).await.unwrap();
+    }
+    let (tenant, package) = (name("acme"), name("till"));
+    let row = state(&node).deployment(&tenant, &package).unwrap().clone();
+    // The first generation is the privileged one.
+    let mut past = row.revisions.iter().skip(1).map(|past| past.spec.version.clone());
+    let version = past.find(|own| row.specs().all(|(.., spec)| spec.version != *own)).unwrap();
+    let again = format!(
+        "kind: Package, metadata: {{name: till}}, spec: {{version: {version}, applications: \
+         [{{name: web, version: '1', driver: container, image: '{}', {GRANTED}, privileged: true}}]}}",
+        digest(2)
+    );
+    node.decide(Command::DeletePackage { tenant, package, version }).await;
+    let mut client = ApplyClient::new(node.client(Some(operator("ci"))));
+    Box::pin(client.apply_manifests(request(ApplyMode::Merge, &[&again]))).await.unwrap();
+    let error = ClientError::from(ask(&node, "ci", with("privileged: true")).await.unwrap_err());
+    assert!(error.reason == "ROLE" && error.message.contains("privileged"), "{error:?}");
+}
+
+#[tokio::test]
+async fn answers_tell_a_deployer_nothing_about_other_packages() {
+    let node = Box::pin(fleet()).await;
+    let (channel, mut answers) = (node.client(Some(operator("ci"))), Vec::new());
+    let manifest = |package: &str, profile: &str| {
+        let web = format!("name: web, version: '1', driver: exec, image: '{}'", digest(1));
+        let spec = format!("version: '7', applications: [{{{web}}}], profiles: [{{{profile}}}]");
+        let text = format!("kind: Package, metadata: {{name: {package}}}, spec: {{{spec}}}");
+        request(ApplyMode::Merge, &[&text])
+    };
+    for _ in 0..2 {
+        let requiring =
+            manifest("till", "name: usual, requires: [{package: hidden, version: '7'}]");
+        let plan = v1::ApplyManifestsRequest { validate_only: true, ..requiring };
+        let plan = Box::pin(ApplyClient::new(channel.clone()).apply_manifests(plan)).await;
+        answers.push(plan.unwrap().into_inner().warnings);
+        send(&node, manifest("hidden", "name: usual")).await.unwrap();
+    }
+    assert_eq!(answers[0], answers[1]);
+}
