@@ -217,7 +217,12 @@ impl<'a> Deployer<'a> {
                     |side| matches!(side, Some(Row::Package(package)) if package.is_extension()),
                 );
                 require(was == is || !is_extension, "metadata.labels", "change an extension")?;
-                let is_own = self.owns_package(own.meta.name.as_str());
+                // A new version changes nothing for others, unless they can roll back to a deleted one of that name.
+                let is_new = was.is_none()
+                    && !self.deployments(false).flat_map(|row| &row.revisions).any(|past| {
+                        past.spec.package == own.meta.name && past.spec.version == own.version
+                    });
+                let is_own = is_new || self.owns_package(own.meta.name.as_str());
                 require(
                     was == is || is_own,
                     "package",

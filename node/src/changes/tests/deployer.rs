@@ -110,7 +110,11 @@ async fn fleet() -> TestNode {
     let requiring = "kind: Package, metadata: {name: till}, spec: {version: '2', \
         applications: [{name: web, version: '1', driver: exec, image: 'IMAGE'}], \
         profiles: [{name: usual, requires: [{package: shop, version: '1'}]}]}";
-    ask(&node, "ann", Ask::Apply(requiring)).await.unwrap();
+    let shared = "kind: Package, metadata: {name: shop}, spec: {version: '2', \
+        applications: [{name: web, version: '1', driver: exec, image: 'IMAGE'}]}";
+    for manifest in [requiring, shared] {
+        ask(&node, "ann", Ask::Apply(manifest)).await.unwrap();
+    }
     node.decide(package("acme", "till", digest(1))).await;
     for secret in ["own", "prod"].map(name) {
         let set = set_command(&node.context, &state(&node), (&tenant, &secret), &[("k", "v")]);
@@ -149,7 +153,7 @@ fn refusals() -> Vec<(Ask, &'static str, &'static str)> {
         (Ask::Patch("kind: Deployment, metadata: {name: till}, spec: {stopped: true}"), "stopped", "stop or start"),
         (Ask::Patch("kind: Deployment, metadata: {name: till}, spec: {targets: {clusters: [north, south]}}"), "targets", "the targets"),
         (Ask::Patch("kind: Deployment, metadata: {name: till}, spec: {overrides: {web: {targets: {clusters: [south]}}}}"), "overrides", "targets of an application"),
-        (Ask::Apply("kind: Package, metadata: {name: shop}, spec: {version: '2', applications: [{name: web, version: '1', driver: exec, image: 'IMAGE'}]}"), "package", "another deployment uses"),
+        (Ask::Apply("kind: Package, metadata: {name: shop, labels: {a: b}}, spec: {version: '2', applications: [{name: web, version: '1', driver: exec, image: 'IMAGE'}]}"), "package", "another deployment uses"),
         (Ask::Apply("kind: Package, metadata: {name: till, labels: {kind: extension}}, spec: {version: x, applications: [{name: web, version: '1', driver: exec, image: 'IMAGE'}]}"), "labels", "extension"),
         (Ask::Update(GRANTED.into(), "targets: {clusters: [south]}".into()), "env", "secret prod"),
         (instead("env: {B: {secret: {name: prod, key: k}}}"), "env", "secret prod"),
@@ -200,6 +204,10 @@ async fn deployer_updates_its_deployments_and_gains_nothing() {
         ),
         rollback(TILL, 2),
         deploy("", project("second-Pw"), false),
+        Ask::Apply(
+            "kind: Package, metadata: {name: shop}, spec: {version: '3', \
+             applications: [{name: web, version: '1', driver: exec, image: 'IMAGE'}]}",
+        ),
         Ask::Patch(
             "kind: Deployment, metadata: {name: twin}, spec: {overrides: {web: {env: {B: b}}}}",
         ),
