@@ -189,17 +189,22 @@ impl<'a> VisibleParts<'a> {
 
     /// The common overrides, without the settings of applications that run only on hidden clusters.
     fn overrides(&self, all: &BTreeMap<Name, Override>) -> BTreeMap<Name, Override> {
-        let mut all = all.clone();
+        let has_jobs = |application: &Name| {
+            let mut jobs = self.view.jobs_of(self.tenant, &self.row.meta.name);
+            jobs.any(|(key, _)| key.application == *application)
+        };
+        let (mut all, mut hides_any) = (all.clone(), false);
         for (application, changes) in &mut all {
             let Some(targets) = changes.targets.0.take() else { continue };
-            let mut jobs = self.view.jobs_of(self.tenant, &self.row.meta.name);
-            if self.includes_any(&targets) || jobs.any(|(key, _)| key.application == *application) {
+            if self.includes_any(&targets) || has_jobs(application) {
                 changes.targets.0 = Some(self.targets(&targets));
             } else {
-                *changes = Override::default();
+                (*changes, hides_any) = (Override::default(), true);
                 changes.targets.0 = Some(Targets::Clusters(Default::default()));
             }
         }
+        // A sidecar has no targets of its own, and may belong to a hidden application.
+        all.retain(|name, changes| !hides_any || changes.targets.is_some() || has_jobs(name));
         all
     }
 
