@@ -19,7 +19,7 @@ use crate::{
 use api::v1::{self, HostRunState};
 use guard::files::boottime_ms;
 use std::{io, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The time for contact and jobs to be back, in ms. After a reboot it is `host.reboot_ms`.
 const TRIAL_MS: u64 = 120_000;
