@@ -11,7 +11,7 @@ import { authorLink, resourceLink } from "../parts/names.js";
 import { servicesView } from "../parts/services.js";
 import { hasFailed, resultsView, targetParts, targetsText, targetsView } from "../parts/targets.js";
 import { UsageHistory } from "../parts/usage/history.js";
-import { may } from "../rights.js";
+import { isLimited, may } from "../rights.js";
 import { author, clock, count, defused, duration, number, sentence, sourceOf, span, sum } from "../text.js";
 import { fileChangesButton, more, pause, promote, retry, rollBack, rollBackButton } from "./deployment-actions.js";
 import { pin, pinsView } from "./deployment-pins.js";
@@ -253,7 +253,9 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
  * @param {v1.Deployment} found
  */
 function verdict({ progress }) {
-  const { state, text } = progress?.verdict ?? {};
+  const { state, reason, text } = progress?.verdict ?? {};
+  // The update may have halted on a cluster that the reader does not see.
+  if (isLimited() && reason === "waiting") return sentence(text ?? "");
   const absent = progress?.absent_total ? `, except on ${count(progress.absent_total, "cluster")} fully or partly out of contact` : "";
   const words = { done: `It runs${absent}.`, working: "It is on its way.", needs_person: "It needs an operator.", failed: "It has failed." };
   return state && [h("b", null, words[state]), state !== "done" && ` ${sentence(text ?? "")}`];
@@ -306,7 +308,7 @@ function wave({ meta, rollout: update }, { number: position, clusters, began_at,
         h(
           "a",
           { href: link(`deployments/${meta.name}`, { tab: "clusters", wave: position }) },
-          position ? `Wave ${position}` : update ? "Pinned" : "All clusters",
+          position ? `Wave ${position}` : clusters.name === "pinned" ? "Pinned" : "All clusters",
         ),
         position > 0 && h("span", null, ` ${clusters.name}`),
       ),

@@ -125,7 +125,8 @@ export function problemItem(problem) {
 /** @param {v1.UpdateProgress} own */
 function update({ deployment, from_version, to_version, phase, wave, waves, clusters, awaits_approval }) {
   const failing = (clusters.failing ?? 0) + (clusters.degraded ?? 0);
-  const stage = { PAUSED: awaits_approval ? "Needs approval" : "Paused", HELD: "Failed" }[String(phase)] ?? `Wave ${Math.max(wave, 1)} of ${waves}`;
+  const position = waves ? `Wave ${Math.max(wave, 1)} of ${waves}` : "Not complete";
+  const stage = { PAUSED: awaits_approval ? "Needs approval" : "Paused", HELD: "Failed" }[String(phase)] ?? position;
   return h(
     "div.pad.progress",
     { key: deployment },

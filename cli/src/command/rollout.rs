@@ -255,11 +255,21 @@ pub(super) fn summary(deployment: &Value) -> String {
         Some(_) if rollout["waiting"].as_str().is_some_and(|text| !text.is_empty()) => {
             format!("{update}: {}", word(&rollout["waiting"]))
         }
+        Some(_) if is_unreached(deployment) => word(&deployment["progress"]["verdict"]["text"]),
         Some(_) => match number(&rollout["wave"]) {
             0 => format!("{update} begins"),
             wave => format!("{update} is in progress, in wave {wave}"),
         },
     }
+}
+
+/// Whether an update waits in no wave and for no visible cause, as for a reader who sees only some clusters.
+pub(super) fn is_unreached(deployment: &Value) -> bool {
+    let (rollout, progress) = (&deployment["rollout"], &deployment["progress"]);
+    rollout["phase"] == "UPDATING"
+        && number(&rollout["wave"]) == 0
+        && progress["verdict"]["reason"] == "waiting"
+        && progress["waiting"].as_str().is_none_or(str::is_empty)
 }
 
 /// Names the clusters that lack the update, and its obstacle.
@@ -405,5 +415,8 @@ mod tests {
         assert!(details(&deployment)[0].starts_with("`muster logs shop --previous` shows"));
         deployment["rollout"] = json!({ "phase": "UPDATING", "wave": 2 });
         assert_eq!(summary(&deployment), "generation 3 (shop@1.2) is in progress, in wave 2");
+        deployment["rollout"]["wave"] = json!(0);
+        deployment["progress"] = json!({ "verdict": { "reason": "waiting", "text": "not here" } });
+        assert_eq!(summary(&deployment), "not here");
     }
 }

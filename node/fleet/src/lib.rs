@@ -18,6 +18,7 @@ mod health;
 pub mod history;
 pub mod labels;
 mod list;
+mod partial;
 mod places;
 mod problems;
 pub mod rollback;

@@ -177,7 +177,8 @@ impl<'a> FleetView<'a> {
         asked: &v1::ListFleetRequest,
         scope: &Scope,
     ) -> Option<BTreeSet<&'a Name>> {
-        if let Some(wave) = asked.wave {
+        let is_partial = scope.deployment.as_ref().is_some_and(|name| self.is_partial(name));
+        if let Some(wave) = asked.wave.filter(|_| !is_partial) {
             let row =
                 scope.deployment.as_ref().and_then(|name| self.state.deployment(self.tenant, name));
             let members = row.map(|row| self.state.waves_of(self.tenant, row)).unwrap_or_default();

@@ -20,6 +20,7 @@ impl<'a> FleetView<'a> {
     pub(crate) fn cells_by_wave(self, row: &Deployment) -> Cells {
         let mut cells = Cells::new();
         let failed_on = row.rollout.as_deref().and_then(Rollout::failed_on);
+        let is_partial = self.is_partial(&row.meta.name);
         for member in self.state.waves_of(self.tenant, row) {
             let has_failed = failed_on.as_ref() == Some(member.cluster);
             let health = match self.of_part(&row.meta.name, member.cluster, member.part) {
@@ -30,7 +31,7 @@ impl<'a> FleetView<'a> {
                 Health::Lost => Health::Lost,
                 _ => Health::Idle,
             };
-            cells.entry(member.wave).or_default().push(health);
+            cells.entry(if is_partial { 0 } else { member.wave }).or_default().push(health);
         }
         cells
     }
@@ -46,7 +47,7 @@ impl<'a> FleetView<'a> {
             to_version: row.spec.version.clone(),
             phase: rollout.map_or(0, |own| rollout::to_proto(own).phase),
             awaits_approval: rollout.is_some_and(Rollout::awaits_approval).then_some(true),
-            wave: rollout.map_or(0, |rollout| rollout.wave),
+            wave: rollout.filter(|_| !self.is_partial(&row.meta.name)).map_or(0, |own| own.wave),
             waves: cells.keys().copied().max().unwrap_or(0),
             clusters: tally(cells.values().flatten().copied()),
         }
@@ -56,13 +57,10 @@ impl<'a> FleetView<'a> {
         let (cells, waves) = (self.cells_by_wave(row), row.update_waves());
         let (last, clusters) =
             (cells.keys().next_back(), cells.values().map(Vec::len).sum::<usize>());
-        // A reader who sees only some clusters does not learn of the strategy's waves.
-        let limits = self.state.narrowed_to();
-        let is_partial = limits.is_some_and(|limits| !limits.permits_deployment(&row.meta.name));
+        let is_partial = self.is_partial(&row.meta.name);
         let wave = |(number, members): (&u32, &Vec<Health>)| {
             let own = (*number as usize).checked_sub(1).and_then(|index| waves.get(index));
             let name = match own.map(|wave| &wave.clusters) {
-                Some(_) if is_partial => super::counted(members.len(), "cluster"),
                 Some(WaveClusters::Count(count)) if *number == 1 => {
                     super::counted(*count as usize, "cluster")
                 }
@@ -74,7 +72,7 @@ impl<'a> FleetView<'a> {
                     .collect::<Vec<_>>()
                     .join(","),
                 Some(WaveClusters::Canary(_)) => "canary".to_owned(),
-                None if *number == 0 && row.rollout.is_some() => "pinned".to_owned(),
+                None if *number == 0 && row.rollout.is_some() && !is_partial => "pinned".to_owned(),
                 None if *number == 0 => "all clusters".to_owned(),
                 None if Some(number) == last => "all others".to_owned(),
                 None => format!("{} more", members.len()),

@@ -87,6 +87,7 @@ impl FleetView<'_> {
             verdict = self.with_pins(row, change, verdict);
             progress.done &= row.pins.is_empty() || verdict.state() == Done;
         }
+        verdict = self.of_unreached(row, verdict);
         let has_run = row.rollout.as_ref().is_some_and(|rollout| *rollout.has_run);
         let is_tried = || has_run && !self.state.is_wave_untried(self.tenant, row);
         if goal == WaitGoal::Canary && verdict.reason() == Reason::Approval && is_tried() {

@@ -57,6 +57,9 @@ impl Service for Deployments {
                 add_shown(&mut found.status, &mut found.counts, earlier);
                 let view = FleetView::new(&state, &tenant, now);
                 let row = state.deployment(&tenant, &name);
+                if let Some(row) = row {
+                    view.hide_waves(row, &mut found);
+                }
                 found.progress = row.map(|row| view.judge(row, outage_end, &change));
             }
             found
@@ -82,6 +85,7 @@ impl Service for Deployments {
             Ok(Box::new(rows.map(move |((tenant, name), row)| {
                 let key = Key::Deployment(tenant.clone(), name.clone());
                 let mut message = convert::deployment::to_proto(tenant, row);
+                FleetView::new(state, tenant, now).hide_waves(row, &mut message);
                 add_upcoming(&mut message.status, &upcoming.of(name, None), now);
                 add_deletion(state, &key, message.meta.as_ref(), &mut message.status);
                 add_shown(
@@ -358,6 +362,9 @@ fn parts<'a>(
     Ok(Box::new(own.map(move |((tenant, name, cluster), row)| {
         let key = Key::DeploymentCluster(tenant.clone(), name.clone(), cluster.clone());
         let mut message = convert::deployment::part_to_proto(tenant, name, cluster, row);
+        if FleetView::new(state, tenant, now).is_partial(name) {
+            message.wave = 0;
+        }
         if let Some(deployment) = state.deployment(tenant, name) {
             message.generation = deployment.spec_at(deployment.revision_on(row)).0;
             message.pin = convert::deployment::pin_to_proto(deployment, cluster);

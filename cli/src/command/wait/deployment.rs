@@ -262,8 +262,11 @@ fn timeout(name: &str, found: &Value, verdict: &v1::Verdict, span: Duration) -> 
     } else {
         format!("see the reason with `muster describe deployment {name}`")
     };
-    let remedy =
-        format!("the change continues; {step}, or wait longer with `muster status {name} --wait`");
+    let remedy = if crate::command::rollout::is_unreached(found) {
+        "ask an operator whether and when it will arrive".to_owned()
+    } else {
+        format!("the change continues; {step}, or wait longer with `muster status {name} --wait`")
+    };
     let message = format!("after {} s, {text}{more}", span.as_secs());
     Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy)
 }

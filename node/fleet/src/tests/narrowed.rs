@@ -52,6 +52,19 @@ fn a_failure_on_hidden_sites_changes_no_view() {
 }
 
 #[test]
+fn an_update_that_failed_elsewhere_has_not_arrived_and_has_no_waves() {
+    let fleet = updated(true);
+    let south = in_region(&fleet, "south");
+    let row = south.deployment(&fleet.tenant, &name("shop")).unwrap();
+    let view = FleetView::new(&south, &fleet.tenant, fleet.now);
+    let verdict = view.judge(row, None, &v1::AwaitedChange::default()).verdict.unwrap();
+    assert!(verdict.text.ends_with("has not reached your clusters"), "{verdict:?}");
+    let (_, report) = views(&fleet, &south);
+    assert_eq!(Vec::from_iter(report.waves.iter().map(|wave| wave.number)), [0]);
+    assert_eq!(report.progress.unwrap().waves, 0);
+}
+
+#[test]
 fn a_limit_to_a_deployment_gives_its_real_rollout() {
     for fleet in [Fleet::running(), updated(false), updated(true)] {
         let deployments = [name("shop")].into();
