@@ -1,6 +1,8 @@
-//! Lists alerts, and creates silences that begin now.
+//! Lists alerts, and creates and ends silences.
 
 mod support;
+
+pub(super) use support::without_foreign_reason;
 
 use super::{ResourceApi, WriteOptions, fleet::Fleet, limited::is_operator, tenant_of};
 use crate::alerts::list::{list, present_cases};
@@ -156,7 +158,17 @@ fn command(
     suffix: &str,
     support: Option<&Support<'_>>,
 ) -> Result<Command, Rejection> {
-    let (tenant, mut silence) = (tenant_of(state, &asked.tenant)?, requested_silence(asked, now)?);
+    let tenant = tenant_of(state, &asked.tenant)?;
+    // A silence without fields and time ends the one of its name. `Objects.Delete` is closed to support.
+    if asked.spec.is_none() && asked.duration == "0s" {
+        let name = Name::new(&asked.name)
+            .map_err(|bad| bad_field("name", bad, "write a name from `muster get silences`"))?;
+        if let Some(support) = support {
+            support.check_own((&tenant, &name), now)?;
+        }
+        return Ok(Command::DeleteObject { tenant, kind: ObjectKind::Silence, name });
+    }
+    let mut silence = requested_silence(asked, now)?;
     if let Some((field, key)) = missing_place(state, &tenant, &silence) {
         return Err(Rejection { field: format!("spec.{field}"), ..unknown(&key) });
     }

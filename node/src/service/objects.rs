@@ -1,6 +1,6 @@
 //! Resources of simple kinds, such as registries.
 
-use crate::service::{ResourceApi, tenant_of};
+use crate::service::{ResourceApi, alerts::without_foreign_reason, tenant_of};
 use api::{
     convert::{computed, object},
     reason::bad_field,
@@ -100,7 +100,8 @@ impl Service for Objects {
                 (kind == ObjectKind::Route).then(|| RouteFacts::of(&self.0.context, state, &of));
             Ok(Box::new(rows.map(move |((tenant, kind, name), row)| {
                 let key = Key::Object(tenant.clone(), *kind, name.clone());
-                let mut object = object::to_proto(tenant, row);
+                let cut = without_foreign_reason(state, tenant, row);
+                let mut object = object::to_proto(tenant, cut.as_ref().unwrap_or(row));
                 computed::add_status(state, &key, now, 0, &mut object);
                 computed::add_to_object(state, &users, &key, &mut object);
                 add_notifier_problem(state, &key, now, &mut object);

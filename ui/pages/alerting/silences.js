@@ -120,15 +120,19 @@ export function silence({ alert = "", incident: clicked } = {}) {
 function endButton({ meta: { name, resource }, silence_state }) {
   const isOver = silence_state === "expired";
   const label = isOver ? "Delete" : "End";
+  // Support ends its own silences. Their names end with a digest of the author, which the plan checks.
+  const isSupport = !may(MANAGE) && may(METHOD) && /-[0-9a-f]{8}$/.test(name);
+  const method = isSupport ? METHOD : MANAGE;
+  const end = () => (isSupport ? step(METHOD, { tenant: app.tenant, name, duration: "0s" }) : step("Objects/Delete", { resource }));
   const open = () =>
     propose({
       title: `${label} silence ${name}`,
       label,
-      method: MANAGE,
+      method,
       text: isOver ? undefined : "The silence is deleted, and notifiers announce the problems that it has hidden.",
-      change: () => ({ calls: [step("Objects/Delete", { resource })], command: muster("delete", "silence", name) }),
+      change: () => ({ calls: [end()], command: muster("delete", "silence", name) }),
     });
-  return action(`${label}…`, MANAGE, open, { class: "small", "aria-label": `${label} silence ${name}` });
+  return action(`${label}…`, method, open, { class: "small", "aria-label": `${label} silence ${name}` });
 }
 
 /** @param {Objects["silences"]} row */

@@ -5,7 +5,8 @@
 
 use crate::service::limited::beyond_support;
 use model::{
-    Caller, Key, Name, ObjectKind, ObjectSpec, Rejection, RoleLimits, Silence, State, Timestamp,
+    Caller, Key, Name, Object, ObjectKind, ObjectSpec, Rejection, RoleLimits, Silence, State,
+    Timestamp,
 };
 use node_core::{NodeContext, rows::unknown};
 
@@ -45,6 +46,28 @@ impl<'a> Support<'a> {
         if asked.ends_with(&self.suffix) { asked } else { asked + &self.suffix }
     }
 
+    /// Rejects the name of a silence that is not the caller's to replace or end.
+    pub(super) fn check_own(
+        &self,
+        (tenant, name): (&Name, &Name),
+        now: Timestamp,
+    ) -> Result<(), Rejection> {
+        let ask = "ask somebody with the role operator";
+        if !name.as_str().ends_with(&self.suffix) {
+            let message = "the role support ends only its own silences";
+            let remedy = format!(
+                "write the whole name of one of yours, which ends with {}, or {ask}",
+                self.suffix
+            );
+            return Err(beyond_support("name", message, &remedy));
+        }
+        let stored = self.whole.object(tenant, ObjectKind::Silence, name);
+        if matches!(stored, Some(ObjectSpec::Silence(own)) if is_long(own, now)) {
+            return Err(beyond_support("name", "an operator has extended this silence", ask));
+        }
+        Ok(())
+    }
+
     /// Rejects a silence that lasts too long, or that covers more than the caller's limits. `visible` has its places.
     pub(super) fn check(
         &self,
@@ -53,16 +76,11 @@ impl<'a> Support<'a> {
         silence: &mut Silence,
         now: Timestamp,
     ) -> Result<(), Rejection> {
-        let is_long = |own: &Silence| own.until.is_none_or(|end| end > now.plus_ms(LONGEST_MS));
-        let ask = "ask somebody with the role operator";
-        if is_long(silence) {
+        if is_long(silence, now) {
             let message = "a silence of the role support ends within a day";
             return Err(beyond_support("duration", message, "give a duration of at most 24h"));
         }
-        let stored = self.whole.objects.get(&(tenant.clone(), ObjectKind::Silence, name.clone()));
-        if stored.is_some_and(|row| matches!(&row.spec, ObjectSpec::Silence(own) if is_long(own))) {
-            return Err(beyond_support("name", "an operator has extended this silence", ask));
-        }
+        self.check_own((tenant, name), now)?;
         let Some(limits) = &self.limits else { return Ok(()) };
         if silence.window.is_some() {
             let message = "a limited role cannot use windows";
@@ -72,21 +90,57 @@ impl<'a> Support<'a> {
         if let (None, Some(host)) = (&silence.cluster, &silence.host) {
             silence.cluster = visible.cluster_of(tenant, host).cloned();
         }
-        let cluster = silence.cluster.as_ref().map(|name| {
-            let missing = || unknown(&Key::Cluster(tenant.clone(), name.clone()));
-            visible.cluster(tenant, name).ok_or_else(missing)
-        });
-        let is_permitted = match (cluster.transpose()?, &silence.deployment) {
-            (Some(cluster), Some(deployment)) => limits.permits(cluster, deployment),
-            (Some(cluster), None) => limits.permits_cluster(cluster),
-            (None, Some(deployment)) => limits.permits_deployment(deployment),
-            (None, None) => false,
-        };
-        if is_permitted {
+        if let Some(name) = &silence.cluster
+            && visible.cluster(tenant, name).is_none()
+        {
+            return Err(unknown(&Key::Cluster(tenant.clone(), name.clone())));
+        }
+        if is_within(visible, tenant, limits, silence) {
             return Ok(());
         }
+        let (field, remedy) = match (&silence.cluster, &silence.deployment) {
+            (Some(_), Some(_)) => {
+                ("spec.deployment", "name a deployment that your role has on this cluster")
+            }
+            (cluster, None)
+                if cluster.is_some()
+                    || limits.iter().all(|limit| !limit.deployments.is_empty()) =>
+            {
+                ("spec.deployment", "add one of your deployments with --deployment")
+            }
+            _ => ("spec.cluster", "add one of your clusters with --cluster"),
+        };
         let message = "your role is limited, and this silence covers more than that";
-        let remedy = "name one of your clusters, one of your deployments, or both; `muster role can` lists them";
-        Err(beyond_support("spec.cluster", message, remedy))
+        Err(beyond_support(field, message, &format!("{remedy}; `muster role can` lists them")))
     }
+}
+
+fn is_long(silence: &Silence, now: Timestamp) -> bool {
+    silence.until.is_none_or(|end| end > now.plus_ms(LONGEST_MS))
+}
+
+/// Whether a silence can apply to nothing outside `limits`.
+fn is_within(visible: &State, tenant: &Name, limits: &RoleLimits, silence: &Silence) -> bool {
+    let of_host = || visible.cluster_of(tenant, silence.host.as_ref()?);
+    let cluster = silence.cluster.as_ref().or_else(of_host);
+    match (cluster.and_then(|name| visible.cluster(tenant, name)), &silence.deployment) {
+        (Some(cluster), Some(deployment)) => limits.permits(cluster, deployment),
+        (Some(cluster), None) => limits.permits_cluster(cluster),
+        (None, Some(deployment)) => limits.permits_deployment(deployment),
+        (None, None) => false,
+    }
+}
+
+/// A silence without its reason, if that may be about what the reader of `visible` does not see.
+pub(crate) fn without_foreign_reason(
+    visible: &State,
+    tenant: &Name,
+    row: &Object,
+) -> Option<Object> {
+    let ObjectSpec::Silence(silence) = &row.spec else { return None };
+    if is_within(visible, tenant, visible.narrowed_to()?, silence) {
+        return None;
+    }
+    let spec = ObjectSpec::Silence(Silence { reason: String::new(), ..silence.clone() });
+    Some(Object { spec, ..row.clone() })
 }

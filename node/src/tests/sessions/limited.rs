@@ -125,6 +125,17 @@ async fn silence_of_support_is_short_and_keeps_to_its_own_places_and_names() {
     assert_ne!(own, of_lee);
     assert_ne!(silence("meyer", &of_lee, Some("north"), "1s").await.unwrap(), of_lee);
     assert_eq!(silence("meyer", &own, Some("north"), "1s").await.unwrap(), own);
+
+    let end = async |name: &str| {
+        let (tenant, name, duration) = ("acme".to_owned(), name.to_owned(), "0s".to_owned());
+        let asked = v1::SilenceRequest { tenant, name, duration, ..Default::default() };
+        reason(AlertsClient::new(fixture.channel(operator("meyer"))).silence(asked).await)
+    };
+    assert_eq!([end(&of_lee).await, end("missing").await, end(&own).await], ["ROLE", "ROLE", ""]);
+    let (state, _) = fixture.context.fork();
+    let has =
+        |own: &str| state.object(&name("acme"), model::ObjectKind::Silence, &name(own)).is_some();
+    assert!(has(&of_lee) && !has(&own));
 }
 
 #[tokio::test(start_paused = true)]
@@ -189,8 +200,16 @@ async fn settings_of_hidden_sites_are_in_no_override_package_or_silence() {
         reason: "closed".to_owned(),
         ..Default::default()
     };
-    let spec = Box::new(model::ObjectSpec::Silence(silence));
-    fixture.asks(Command::ApplyObject { tenant: name("acme"), draft: draft("closed"), spec }).await;
+    let wide = model::Silence {
+        deployment: Some(name("shop")),
+        until: silence.until,
+        reason: "south is broken".to_owned(),
+        ..Default::default()
+    };
+    for (own, silence) in [("own", silence), ("wide", wide)] {
+        let spec = Box::new(model::ObjectSpec::Silence(silence));
+        fixture.asks(Command::ApplyObject { tenant: name("acme"), draft: draft(own), spec }).await;
+    }
 
     let get = |path: &str| v1::GetRequest {
         resource: format!("tenants/acme/{path}"),
@@ -207,6 +226,7 @@ async fn settings_of_hidden_sites_are_in_no_override_package_or_silence() {
     let listed = v1::objects_client::ObjectsClient::new(channel).list(asked).await;
     let shown = format!("{:?}", listed.unwrap().get_ref());
     assert!(shown.contains("edge") && shown.contains(OWN) && !shown.contains("south"), "{shown}");
+    assert!(shown.contains("closed") && shown.contains("silences/wide"), "{shown}");
 
     let mut deployments =
         v1::deployments_client::DeploymentsClient::new(fixture.channel(operator("lee")));
