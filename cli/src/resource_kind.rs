@@ -199,6 +199,24 @@ impl ResourceKind {
         })
     }
 
+    /// Like [`Self::resource`], but a name without a binding everywhere means its binding in the named tenant.
+    pub(crate) async fn resolve(
+        self,
+        client: &Client,
+        (tenant, name): (&str, &str),
+        consistency: ReadConsistency,
+    ) -> Result<String, Failure> {
+        let resource = self.resource(tenant, name)?;
+        if self == Self::RoleBinding
+            && let Some(tenant) = client.named_tenant()
+            && let Err(failure) = self.get_as(client, &resource, consistency).await
+            && matches!(failure.code.as_str(), "NOT_FOUND" | "PERMISSION_DENIED")
+        {
+            return Ok(format!("tenants/{tenant}/{resource}"));
+        }
+        Ok(resource)
+    }
+
     /// Reads one resource as JSON.
     pub(crate) async fn get(self, client: &Client, resource: &str) -> Result<Value, Failure> {
         self.get_as(client, resource, ReadConsistency::default()).await

@@ -11,6 +11,11 @@ use api::{rpc, v1};
 const TENANTS_SHOWN_MAX: usize = 5;
 
 impl Client {
+    /// The tenant that a flag or the identity names.
+    pub(crate) fn named_tenant(&self) -> Option<&str> {
+        self.tenant.as_deref()
+    }
+
     /// Returns the tenant to work in: the one named by flag or identity, else the only tenant.
     pub(crate) async fn tenant(&self) -> Result<String, Failure> {
         self.tenant_as(ReadConsistency::default()).await

@@ -15,6 +15,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 const NOTIFIER: ResourceKind = ResourceKind::Simple("notifier");
+pub(super) const SILENCE: ResourceKind = ResourceKind::Simple("silence");
 
 /// Verbs of `muster notifier`.
 #[derive(Debug, clap::Subcommand)]
@@ -136,6 +137,20 @@ pub(super) async fn silence(session: &Session, flags: SilenceArguments) -> Resul
     };
     let outcome = session.client.change(rpc::alerts::Silence, request).await?;
     session.print_changed(&outcome, "applied")
+}
+
+/// Deletes a silence in the way that is open to the role `support`.
+pub(super) async fn end_silence(session: &Session, resource: &str) -> Result<v1::Outcome, Failure> {
+    let part = |at| resource.splitn(4, '/').nth(at).unwrap_or_default().to_owned();
+    let request = v1::SilenceRequest {
+        tenant: part(1),
+        name: part(3),
+        duration: "0s".to_owned(),
+        validate_only: session.dry_run,
+        request_id: request_id()?,
+        ..Default::default()
+    };
+    session.client.change(rpc::alerts::Silence, request).await
 }
 
 const COLUMNS: &[Column] = &[

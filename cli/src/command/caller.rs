@@ -1,4 +1,4 @@
-//! `muster ui` and `muster whoami`.
+//! `muster ui`, `muster whoami`, and what other commands need to know about the caller.
 
 use crate::{command::Session, failure::Failure, render::words};
 use api::{rpc, v1};
@@ -11,6 +11,19 @@ pub(super) async fn link(session: &Session) -> Result<(), Failure> {
     }
     session.printer.say("This link signs one browser in as you, within five minutes:");
     session.printer.text(&format!("{}\n", link.url))
+}
+
+/// The roles and limits of the caller in the tenant.
+pub(super) async fn in_tenant(session: &Session) -> Result<v1::CallerInfo, Failure> {
+    let request = v1::GetCallerRequest { tenant: session.client.tenant().await? };
+    session.client.call(rpc::callers::Get, request).await
+}
+
+/// Whether the caller may restart jobs and silence alerts, but is no operator.
+pub(super) async fn is_support(session: &Session) -> Result<bool, Failure> {
+    let caller = in_tenant(session).await?;
+    Ok(caller.methods.iter().any(|method| method == "Jobs/Restart")
+        && !caller.roles().any(|role| matches!(role, v1::Role::Operator | v1::Role::Admin)))
 }
 
 pub(super) async fn whoami(session: &Session) -> Result<(), Failure> {

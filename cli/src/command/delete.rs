@@ -12,12 +12,12 @@ pub(super) use data::keeping_releases;
 
 use crate::{
     client::request_id,
-    command::{Session, task, volume},
+    command::{Session, alert, caller, task, volume},
     failure::Failure,
     manifest_files::ManifestFiles,
     parse,
     render::short,
-    resource_kind::{ResourceKind, kind_named},
+    resource_kind::{ReadConsistency, ResourceKind, kind_named},
 };
 use api::{rpc, v1};
 use serde_json::{Value, json};
@@ -102,9 +102,10 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         _ => documents(session, &arguments.file, arguments.force).await?,
     };
     let Some(deadline) = span.map(|span| Instant::now() + span) else { return Ok(()) };
-    // These are gone at once, and the caller's access may be gone with them.
-    let is_access = |kind| matches!(kind, ResourceKind::RoleBinding | ResourceKind::Token);
-    for resource in deleted.iter().filter(|(kind, _)| !is_access(*kind)) {
+    // These are gone at once, and the caller may not be allowed to read them.
+    let is_gone =
+        |kind| matches!(kind, ResourceKind::RoleBinding | ResourceKind::Token | alert::SILENCE);
+    for resource in deleted.iter().filter(|(kind, _)| !is_gone(*kind)) {
         until_gone(session, resource, deadline).await?;
         Box::pin(until_config_has_left(session, resource, deadline)).await?;
         if arguments.volumes {
@@ -241,7 +242,7 @@ async fn in_order(
 
 async fn resource_of(session: &Session, kind: ResourceKind, name: &str) -> Result<String, Failure> {
     let tenant = if kind.has_tenant() { session.client.tenant().await? } else { String::new() };
-    kind.resource(&tenant, name)
+    Box::pin(kind.resolve(&session.client, (&tenant, name), ReadConsistency::default())).await
 }
 
 /// Deletes the resource with this name.
@@ -278,6 +279,9 @@ async fn ask(
     resource: &str,
     force: bool,
 ) -> Result<v1::Outcome, Failure> {
+    if kind == alert::SILENCE && Box::pin(caller::is_support(session)).await? {
+        return Box::pin(alert::end_silence(session, resource)).await;
+    }
     let client = &session.client;
     let send = async |validate_only, at_revision| {
         let request = v1::DeleteRequest {

@@ -359,7 +359,7 @@ async fn read_as(
     } else {
         (String::new(), consistency)
     };
-    let resource = kind.resource(&tenant, name)?;
+    let resource = Box::pin(kind.resolve(&session.client, (&tenant, name), consistency)).await?;
     match kind.get_as(&session.client, &resource, consistency).await {
         // A suggestion would be a name of the present.
         Err(failure) if consistency.at.is_none() => {

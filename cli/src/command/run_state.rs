@@ -5,7 +5,7 @@ mod job;
 use crate::{
     client::request_id,
     command::{
-        Session, apply, get,
+        Session, apply, caller, get,
         patch::Patch,
         print_outcome,
         wait::{Awaited, Poll, WaitFlag},
@@ -112,24 +112,22 @@ pub(super) async fn restart(
     if let Some(name) = job::name_in(&arguments.name) {
         return job::restart(session, name, arguments).await.map(|()| ExitCode::SUCCESS);
     }
-    let revision = if !arguments.now && is_support(session).await? {
+    let revision = if !arguments.now && caller::is_support(session).await? {
         restart_running(session, arguments).await?
     } else {
-        count_restart(session, arguments).await?
+        count_restart(session, arguments).await.map_err(|failure| {
+            if arguments.now && failure.code == "PERMISSION_DENIED" {
+                let remedy = "only an operator can use --now; with the role support, omit it";
+                return failure.with_remedy(remedy);
+            }
+            failure
+        })?
     };
     let change = (WaitGoal::Restart, revision);
     let Some(span) = arguments.wait.filter(|_| !session.dry_run) else {
         return Ok(ExitCode::SUCCESS);
     };
     Awaited::named(session, &arguments.name, change).await?.show_once_done(session, span).await
-}
-
-/// Whether the caller may restart jobs, but not count a restart in the spec.
-async fn is_support(session: &Session) -> Result<bool, Failure> {
-    let request = v1::GetCallerRequest { tenant: session.client.tenant().await? };
-    let caller = session.client.call(rpc::callers::Get, request).await?;
-    Ok(caller.methods.iter().any(|method| method == "Jobs/Restart")
-        && !caller.roles().any(|role| matches!(role, v1::Role::Operator | v1::Role::Admin)))
 }
 
 /// Restarts the running versions. Returns the revision of the change.

@@ -280,7 +280,11 @@ impl<'a> LogMerger<'a> {
             }
             if list_at <= now {
                 if self.list_again().await? {
-                    self.note(&format!("{} was deleted: its log ends here", self.selection.name()));
+                    let caller = Box::pin(crate::command::caller::in_tenant(self.session)).await;
+                    let sees_all = caller.is_ok_and(|caller| caller.limits.is_empty());
+                    let or = if sees_all { "" } else { " or is now outside your role's limit" };
+                    let name = self.selection.name();
+                    self.note(&format!("{name} was deleted{or}: its log ends here"));
                     return Ok(());
                 }
                 list_at = Instant::now() + LIST_EVERY.max(now.elapsed() * 20);
