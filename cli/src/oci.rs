@@ -113,6 +113,11 @@ impl RemoteRepository {
     async fn has(&mut self, path: &str) -> Result<bool, Failure> {
         match self.send(Method::HEAD, self.url(path)?, &Ok).await? {
             answer if answer.status() == StatusCode::NOT_FOUND => Ok(false),
+            answer if self.is_builtin && answer.status() == StatusCode::FORBIDDEN => {
+                // The answer to HEAD has no room for the reason.
+                let explained = self.send(Method::GET, self.url(path)?, &Ok).await?;
+                self.accepted(explained).await.map(|_| true)
+            }
             answer if self.is_builtin => self.accepted(answer).await.map(|_| true),
             // Some registries deny access to a repository that does not exist yet.
             answer => Ok(answer.status().is_success()),
@@ -317,6 +322,9 @@ impl RemoteRepository {
             .unwrap_or_default();
         let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let remedy = match status {
+            _ if is_denied && self.is_builtin && said.contains("the role deployer cannot") => {
+                "use a repository of your deployments, or ask an operator"
+            }
             _ if is_denied
                 && self.is_builtin
                 && self.name.ends_with(artifact::distribution::REPOSITORY) =>

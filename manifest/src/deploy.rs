@@ -12,6 +12,7 @@ mod package;
 pub mod passwords;
 mod profile;
 mod report;
+mod sources;
 mod stopped;
 
 pub use chart::{make_typed, planned_chart};

@@ -17,8 +17,14 @@ use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 
 /// The beginnings of the annotations in which muster keeps its own records.
-const RECORDS: [&str; 5] =
-    ["muster/compose", "muster/deploy-flags", "muster/generated", "muster/now", "muster/reason"];
+const RECORDS: [&str; 6] = [
+    "muster/compose",
+    model::SOURCES_ANNOTATION,
+    "muster/deploy-flags",
+    "muster/generated",
+    "muster/now",
+    "muster/reason",
+];
 
 /// The fields of a container whose absence lets its image decide.
 const OF_IMAGE: [&str; 4] = ["network", "ports", "readinessProbe", "stopGrace"];

@@ -4,6 +4,7 @@ use crate::{Kind, change::to_json, deploy::compose::image_names, diff::diff, exp
 use api::{json::Schema, v1};
 use model::{Deployment, DeploymentSpec, Digest, JobKey, Key, Name, Package, Row, State};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Longest value in a difference, in characters.
 const VALUE_MAX: usize = 300;
@@ -131,8 +132,7 @@ fn tag_of(image: &str) -> Option<&str> {
     }
 }
 
-/// The digest of an application's image as `"NAME:TAG (sha256:…)"`; `None` for any other value in JSON. The tag is that of
-/// the Compose file, or else the one with which the image was first stored.
+/// The digest of an application's image as `"NAME:TAG (sha256:…)"`; `None` for any other value in JSON. See [`deployed_name`].
 fn with_tag(state: &State, tenant: &Name, package: &Row, value: &str) -> Option<String> {
     let Row::Package(package) = package else { return None };
     let text: String = serde_json::from_str(value).ok()?;
@@ -140,14 +140,25 @@ fn with_tag(state: &State, tenant: &Name, package: &Row, value: &str) -> Option<
     let mut applications = package.applications.iter();
     let user = applications.find(|own| own.artifacts.iter().any(|(_, its)| *its == digest))?;
     let name = image_names(package).remove(user.name.as_str());
-    let name = name.or_else(|| stored_name(state, tenant, digest))?;
+    let name = name.or_else(|| deployed_name((state, tenant), package, &user.name, digest))?;
     Some(Value::from(format!("{name} ({text:.19})")).to_string())
 }
 
-/// `NAME:TAG` with which an image was first stored.
-pub fn stored_name(state: &State, tenant: &Name, digest: Digest) -> Option<String> {
-    let image = &state.images.get(&(tenant.clone(), digest))?.application;
-    Some(format!("{}:{}", image.name, image.version))
+/// `NAME:TAG` with which an application's image was deployed. Without a record it is the name with which the image was
+/// first stored, unless that may be of another repository, which a limited role must not learn.
+pub fn deployed_name(
+    (state, tenant): (&State, &Name),
+    package: &Package,
+    application: &Name,
+    digest: Digest,
+) -> Option<String> {
+    if let Some((repository, tag, _)) = package.image_sources().find(|own| own.2 == digest) {
+        return Some(format!("{repository}:{tag}"));
+    }
+    let row = state.images.get(&(tenant.clone(), digest))?;
+    let names = BTreeSet::from_iter(row.parts.names.iter().map(|own| own.rsplit('/').next()));
+    let (first, is_only) = (&row.application, names.len() <= 1 && state.narrowed_to().is_none());
+    (is_only || first.name == *application).then(|| format!("{}:{}", first.name, first.version))
 }
 
 /// The services in which a version of a Compose project differs from the one before, such as `web 1.26 to 1.27, db added`.

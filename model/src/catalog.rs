@@ -21,6 +21,7 @@ pub(crate) mod prune;
 pub(crate) mod reservations;
 pub(crate) mod serving;
 pub(crate) mod sidecar;
+pub(crate) mod sources;
 pub(crate) mod stand_ins;
 pub(crate) mod tuning;
 pub(crate) mod volume;

@@ -217,6 +217,9 @@ impl<'a> Deployer<'a> {
                     |side| matches!(side, Some(Row::Package(package)) if package.is_extension()),
                 );
                 require(was == is || !is_extension, "metadata.labels", "change an extension")?;
+                if let (Some(Row::Package(written)), true) = (sides[1], was != is) {
+                    self.check_sources(written)?;
+                }
                 // A new version changes nothing for others, unless they can roll back to a deleted one of that name.
                 let is_new = was.is_none()
                     && !self.deployments(false).flat_map(|row| &row.revisions).any(|past| {

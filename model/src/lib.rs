@@ -79,6 +79,7 @@ pub use catalog::reservations::Reservations;
 pub use catalog::serving::{
     PortNumbers, Probe, ProbeCheck, ProbePort, Probes, ReplicaMode, ServiceSpec,
 };
+pub use catalog::sources::{SOURCES_ANNOTATION, image_source};
 pub use catalog::stand_ins::{
     FLAG_KEY, NUMBER_OF_VALUES, field_path, merge_values, stand_in, stand_ins, stands_for_number,
 };

@@ -368,7 +368,10 @@ async fn source_of(
     if is_remote && (session.dry_run || may_be_package) {
         return Ok(Source::Image(reference));
     }
-    let image = image_of(session, &request.tenant, &reference, name.as_deref()).await?;
+    let image = match image_of(session, &request.tenant, &reference, name.as_deref()).await {
+        found if images::by_digest(&reference, &found) => return Ok(Source::Image(what.clone())),
+        found => found?,
+    };
     if reference == *what {
         chart.check_version(what, &image)?;
     }

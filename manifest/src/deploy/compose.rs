@@ -331,6 +331,7 @@ pub fn package(
     draft.annotations = meta.annotations.into_iter().chain(draft.annotations).collect();
     draft.annotations.insert(ANNOTATION.to_owned(), choices.text());
     draft.annotations.insert(IMAGES_ANNOTATION.to_owned(), names);
+    super::sources::record_project((state, tenant), &mut draft, (images, deployed.as_ref()));
     if is_joined {
         draft.annotations.insert(JOINED_NETWORKS_ANNOTATION.to_owned(), "true".to_owned());
     }

@@ -6,7 +6,7 @@
 
 use super::{
     application::{self, Given},
-    containers, invalid, name_in, names, network, position_of, stored,
+    containers, invalid, name_in, names, network, position_of, sources, stored,
 };
 use crate::{Change, Kind, Present, Target};
 use api::{
@@ -14,7 +14,7 @@ use api::{
     json::Schema,
     v1::{self, document::Draft},
 };
-use model::{Name, Rejection, State, limits::VERSION_MAX_BYTES};
+use model::{Name, Rejection, SOURCES_ANNOTATION, State, limits::VERSION_MAX_BYTES};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
@@ -146,6 +146,8 @@ pub(super) fn with_image(
     }
     let annotations = &mut package.meta.get_or_insert_default().annotations;
     annotations.remove(&key);
+    // They have no part in the name of the version.
+    let sources = annotations.remove(SOURCES_ANNOTATION).unwrap_or_default();
     if given != Given::default() {
         annotations.insert(key, serde_json::to_string(&given).unwrap_or_default());
     }
@@ -155,12 +157,12 @@ pub(super) fn with_image(
     let is_plain = is_generated && given == Given::default();
     let mut dropped: Vec<_> = earlier.paths().difference(&given.paths()).cloned().collect();
     dropped.retain(|_| request.unset.iter().all(|field| field != "set"));
-    Ok(Built {
-        loses_init,
-        dropped,
-        hiding,
-        ..with_free_version(state, tenant, package, position, is_plain, given.on_disconnect)
-    })
+    let mut built =
+        with_free_version(state, tenant, package, position, is_plain, given.on_disconnect);
+    if built.is_new {
+        sources::record_image((state, tenant), &mut built.package, (image, request), &sources);
+    }
+    Ok(Built { loses_init, dropped, hiding, ..built })
 }
 
 /// The annotation with the settings that requests gave to an application.
@@ -217,10 +219,7 @@ fn select(
     match (found.next(), found.next()) {
         (Some((position, _)), None) => Ok(position),
         _ => {
-            let message = format!(
-                "the deployment has several applications, and {} does not identify one",
-                image.name
-            );
+            let message = "the deployment has several applications, and the image's name does not identify one";
             Err(invalid("app", message, format!("name one with --app: {}", names(package))))
         }
     }
@@ -302,6 +301,7 @@ fn with_free_version(
     let settings = |annotations: &BTreeMap<String, String>| {
         let mut settings = annotations.clone();
         settings.remove(GENERATED);
+        settings.remove(SOURCES_ANNOTATION);
         settings
     };
     let content = format!("{:?} {:?} {:?}", package.applications, meta.labels, meta.annotations);

@@ -6,7 +6,7 @@
 use super::{CheckResult, Deployer, require};
 use crate::{
     ContentDigest, ContentName, Deployment, DeploymentSpec, Digest, ObjectKind, ObjectSpec,
-    Repository,
+    Package, Repository,
 };
 use std::collections::BTreeSet;
 
@@ -33,6 +33,19 @@ impl Deployer<'_> {
     fn own_images(&self) -> BTreeSet<Digest> {
         let specs = self.deployments(true).flat_map(|row| self.granted_specs(row));
         specs.flat_map(|spec| self.images_of(spec)).collect()
+    }
+
+    /// Whether one of its deployments was deployed from a repository, whichever others have the same image.
+    fn is_source(&self, repository: &Repository) -> bool {
+        let specs = self.deployments(true).flat_map(|row| self.granted_specs(row));
+        let packages = specs.filter_map(|spec| self.state.package_of(self.tenant, spec));
+        packages.flat_map(Package::image_sources).any(|(own, ..)| own == *repository)
+    }
+
+    /// Rejects a package that claims a source that the deployer does not have, and would so gain.
+    pub(super) fn check_sources(&self, package: &Package) -> CheckResult {
+        let mut further = package.image_sources().filter(|(own, ..)| !self.is_source(own));
+        further.try_for_each(|(own, ..)| self.check_source(&own))
     }
 
     /// The images of all other deployments, and of tasks.
@@ -97,7 +110,23 @@ impl Deployer<'_> {
         own.retain(|image| self.holds(repository, *image));
         // A copy of its image that somebody has pushed elsewhere gives it nothing.
         is_named && (!own.is_empty() || !is_of_others(repository))
+            || self.is_source(repository)
             || own.iter().any(|image| self.holders(*image).len() == 1)
+    }
+
+    /// Its repositories, for an error.
+    pub fn repositories_in_words(&self) -> String {
+        let mut names = BTreeSet::new();
+        for row in self.deployments(true) {
+            names.insert(row.meta.name.to_string());
+            let package = self.state.package_of(self.tenant, &row.spec);
+            let sources = package.into_iter().flat_map(Package::image_sources);
+            names.extend(sources.map(|(own, ..)| own.to_string()));
+        }
+        names.retain(|name| Repository::new(name).is_ok_and(|own| self.owns(&own)));
+        let list = Vec::from_iter(names).join(", ");
+        let list = if list.is_empty() { list } else { format!(", such as {list}") };
+        format!("the repositories that its deployments are named like or run from{list}")
     }
 
     /// Rejects a repository whose images it may not run. It gets no further use of a registry's login.
@@ -118,6 +147,8 @@ impl Deployer<'_> {
 
     /// Content in no repository has been uploaded by its digest, which only those know who have it.
     pub(super) fn check_images(&self, row: &Deployment, spec: &DeploymentSpec) -> CheckResult {
+        let package = self.state.package_of(self.tenant, spec);
+        package.into_iter().try_for_each(|own| self.check_sources(own))?;
         let mut further = self.images_of(spec);
         for earlier in self.granted_specs(row) {
             further = &further - &self.images_of(earlier);

@@ -5,8 +5,8 @@
 mod spelling;
 
 use crate::{
-    ContentName, Deployment, DeploymentSpec, Digest, DriverKind, Image, Name, Package, Policy,
-    Rejection, Repository, State, decide::check, limits::SIGNATURE_RULES_MAX, rejection::Code,
+    Deployment, DeploymentSpec, Digest, DriverKind, Image, Name, Package, Policy, Rejection,
+    Repository, State, decide::check, limits::SIGNATURE_RULES_MAX, rejection::Code,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt};
@@ -102,7 +102,7 @@ pub(crate) fn check_rules(rules: &[SignatureRule]) -> Result<(), Rejection> {
 pub struct UnsignedImage {
     /// Its digest.
     pub digest: Digest,
-    /// One of its names; empty if it has none.
+    /// One of its names; empty if it has none, or those of several repositories.
     name: String,
     /// Whether a key has signed it that the policy does not accept for it.
     pub(crate) has_other_signer: bool,
@@ -154,10 +154,7 @@ impl State {
         if !image.parts.names.is_empty() {
             return image.parts.names.0.clone();
         }
-        let manifest = ContentName::Manifest(image.digest.into());
-        let holders = self.repositories_of(tenant).into_iter().filter(|repository| {
-            self.contents.contains(&(tenant.clone(), repository.clone(), manifest.clone()))
-        });
+        let holders = self.repositories_with(tenant, image.digest).into_iter();
         let name = |repository: Repository| match repository.as_str().split_once('/') {
             Some((registry, _)) if registry.contains('.') => repository.to_string(),
             _ => format!("{tenant}/{repository}"),
@@ -180,9 +177,16 @@ impl State {
         })?;
         let names = self.names_of_image(tenant, image);
         let keys = self.keys_for(tenant, policy, &names);
+        // Of several repositories, the reader may know only one.
+        let repositories = BTreeSet::from_iter(names.iter().map(|own| own.rsplit('/').next()));
+        let is_named = repositories.len() == 1 || self.is_before(18);
         (!keys.is_empty() && keys.is_disjoint(&image.parts.signers)).then(|| UnsignedImage {
             digest,
-            name: names.into_iter().max_by_key(String::len).unwrap_or_default(),
+            name: names
+                .into_iter()
+                .filter(|_| is_named)
+                .max_by_key(String::len)
+                .unwrap_or_default(),
             has_other_signer: !image.parts.signers.is_empty(),
         })
     }

@@ -38,7 +38,14 @@ impl<'a> FleetView<'a> {
         let names = package.map(manifest::deploy::compose::image_names).unwrap_or_default();
         let report = |(name, workload): (&&Name, &&Workload)| {
             let (clusters, outdated) = found.get(name).cloned().unwrap_or_default();
-            let stored = || manifest::history::stored_name(self.state, self.tenant, workload.image);
+            let stored = || {
+                manifest::history::deployed_name(
+                    (self.state, self.tenant),
+                    package?,
+                    name,
+                    workload.image,
+                )
+            };
             let image = names.get(name.as_str()).cloned().or_else(stored);
             let before = workload.process.depends_on.keys().chain(&*workload.process.after);
             v1::ServiceReport {

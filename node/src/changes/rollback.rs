@@ -16,12 +16,15 @@ impl ChangeApplier {
         states: Box<[State; 2]>,
         (tenant, name): (Name, Name),
     ) -> Result<Vec<v1::FieldChange>, Status> {
+        let limits = call.limits(&states[0]);
         let compare = move |changes: &Self| -> Result<Vec<v1::FieldChange>, Status> {
             let [before, after] = &*states;
             let rows = before.deployment(&tenant, &name).zip(after.deployment(&tenant, &name));
             let Some((was, is)) = rows else { return Ok(Vec::new()) };
             let (schema, specs) = (changes.schema()?, [&was.spec, &is.spec]);
-            Ok(manifest::history::between_specs(schema, before, (&tenant, was), specs, CHANGES_MAX))
+            let visible = limits.map(|limits| before.narrowed(&tenant, &limits));
+            let state = visible.as_ref().unwrap_or(before);
+            Ok(manifest::history::between_specs(schema, state, (&tenant, was), specs, CHANGES_MAX))
         };
         self.compute(call, compare).await
     }

@@ -72,6 +72,17 @@ fn warn_of_dropped(earlier: &[String], names: &BTreeSet<String>) {
     }
 }
 
+/// Whether a digest goes to the node as it is. A deployer cannot read the list of images, and the description of a
+/// container would pass off its first name as the one to deploy.
+pub(super) fn by_digest(what: &str, found: &Result<v1::Image, Failure>) -> bool {
+    let is_container = |own: &v1::Application| own.driver() == v1::DriverKind::Container;
+    what.starts_with("sha256:")
+        && match found {
+            Ok(image) => image.application.as_ref().is_some_and(is_container),
+            Err(failure) => failure.code == "PERMISSION_DENIED",
+        }
+}
+
 /// The application as it would run; `None` if it is no chart.
 async fn planned(
     session: &Session,

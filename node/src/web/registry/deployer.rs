@@ -30,7 +30,7 @@ impl RegistryService {
         right: RepositoryAction,
     ) -> Option<Result<Caller, Status>> {
         let (role, verb) = match right {
-            RepositoryAction::Pull => (Role::Viewer, "pull from"),
+            RepositoryAction::Pull => (Role::Viewer, "use"),
             RepositoryAction::Push => (Role::Publisher, "push to"),
             RepositoryAction::Delete => (Role::Operator, "delete from"),
         };
@@ -44,7 +44,11 @@ impl RegistryService {
             return Some(Ok(caller.clone()));
         }
         let change = format!("{verb} the repository {repository}");
-        Some(Err(rejected(Deployer::refusal("repository", &change))))
+        let mut refusal = Deployer::refusal("repository", &change);
+        if right != RepositoryAction::Delete {
+            refusal.remedy = format!("it has {}", own.repositories_in_words());
+        }
+        Some(Err(rejected(refusal)))
     }
 
     /// Rejects a deployer's move of a tag that another deployment uses.

@@ -72,3 +72,51 @@ async fn deployer_has_only_the_repositories_of_its_deployments() {
     }
     assert_eq!(deploy(&node, "pipeline", "shop", "web:4").await, tonic::Code::Ok);
 }
+
+#[tokio::test]
+async fn equal_digest_neither_gives_nor_takes_nor_names_a_repository() {
+    let node = start().await;
+    node.decide(cluster("acme", "north")).await;
+    for (at, layer) in [(("zorn", "1"), "a"), (("box", "7"), "a"), (("box", "8"), "b")] {
+        push_container(&node, at, layer).await;
+    }
+    for (deployment, image) in [("hidden", "zorn:1"), ("stack", "box:7")] {
+        assert_eq!(deploy(&node, "ci", deployment, image).await, tonic::Code::Ok);
+    }
+    let pipeline = client(&node, "pipeline", Role::Viewer).await;
+    let limit = RoleLimit { deployments: [name("stack")].into(), ..RoleLimit::default() };
+    node.decide(Command::bind_limited(name("pipeline"), name("acme"), Role::Deployer, limit)).await;
+    for (repository, status) in [("box", 202), ("zorn", 403)] {
+        let path = format!("/v2/acme/{repository}/blobs/uploads/");
+        let answer = pipeline.send(("POST", &path), &[], Bytes::new()).await;
+        let names_own = String::from_utf8_lossy(&answer.body).contains("such as box, stack");
+        assert_eq!(answer.status, status, "{:?}", answer.body);
+        assert_eq!(names_own, status == 403, "{:?}", answer.body);
+    }
+    assert_eq!(deploy(&node, "pipeline", "stack", "box:8").await, tonic::Code::Ok);
+
+    let channel = node.client(Some(operator("pipeline")));
+    let resource = "tenants/acme/deployments/stack".to_owned();
+    let mut fleet = v1::fleet_client::FleetClient::new(channel.clone());
+    let report = Box::pin(fleet.get_rollout(v1::FleetResourceRequest { resource })).await;
+    let report = format!("{:?}", report.unwrap().into_inner());
+    assert!(report.contains("box:7 (sha256:") && !report.contains("zorn"), "{report}");
+
+    let digest = push_container(&node, ("stack", "1"), "a").await;
+    let forged = format!(
+        "{{apiVersion: muster/v1, kind: Package, metadata: {{name: stack, annotations: {{{}: 'zorn:1@{digest}'}}}}, spec: \
+         {{version: x, applications: [{{name: stack, version: '1', driver: container, image: '{digest}'}}]}}}}",
+        model::SOURCES_ANNOTATION
+    );
+    let mode = v1::ApplyMode::Merge.into();
+    let request = v1::ApplyManifestsRequest {
+        tenant: "acme".into(),
+        data: format!("--- {forged}\n").into(),
+        mode,
+        ..Default::default()
+    };
+    let mut apply = v1::apply_client::ApplyClient::new(channel);
+    let refusal = Box::pin(apply.apply_manifests(request)).await.unwrap_err();
+    let refusal = api::status::ClientError::from(refusal);
+    assert!(refusal.message.contains("from a repository that"), "{refusal:?}");
+}

@@ -52,12 +52,16 @@ fn pipeline_updates_only_its_deployment_until_its_token_is_revoked() {
     let run = |token: &str, line: &str| CommandOutput::of(&command(token, line).output().unwrap());
 
     run(&token, &build(root, "till", 2)).ok();
+    let refused = run(&token, &build(root, "other", 2));
+    assert!(refused.code != 0 && refused.stderr.contains("such as till"), "{refused:?}");
     run(
         &token,
         &format!("deploy till:2 --name till --wait 2m --server {}", cluster.client_addr(0)),
     )
     .ok();
     assert_eq!(run(&token, "deploy till:2 --name other").code, 1);
+    let unknown = run(&token, &format!("deploy sha256:{} --name till", "0".repeat(64)));
+    assert!(unknown.stderr.contains("there is no image"), "{unknown:?}");
     assert_ne!(run(&token, "ui").code, 0, "a link would outlive the token");
     until("the audit log names the operator", 30, || {
         muster(&cluster, "audit --by ci").ok().contains("till")
