@@ -53,6 +53,13 @@ pub(crate) fn merge(
 ) -> Value {
     for field in last.difference(named) {
         set(&mut present, field, None);
+        // Otherwise a variable would stay behind without its secret. `/spec` and `/metadata` stay.
+        for (end, _) in field.rmatch_indices('/').take(field.matches('/').count().saturating_sub(2))
+        {
+            if present.pointer(&field[..end]).is_some_and(is_empty_value) {
+                set(&mut present, &field[..end], None);
+            }
+        }
     }
     for field in named {
         set(&mut present, field, wanted.pointer(field).cloned());
@@ -167,6 +174,14 @@ mod tests {
         );
         assert_eq!(merged, expected);
         assert_eq!(read_fields(&write_fields(&named)), named);
+    }
+
+    #[test]
+    fn a_variable_that_leaves_the_manifest_goes_with_all_its_parts() {
+        let env = json!({ "A": { "secret": { "name": "db", "key": "k" } }, "B": "b" });
+        let with = |env| json!({ "spec": { "overrides": { "web": { "env": env } } } });
+        let (present, wanted) = (with(env), with(json!({ "B": "b" })));
+        assert_eq!(merge(present.clone(), &wanted, &fields(&wanted), &fields(&present)), wanted);
     }
 
     #[test]
