@@ -40,7 +40,7 @@ pub enum TokenRefusal {
     OlderNode,
 }
 
-/// What the holder of a token learns from a node that has proved itself.
+/// The facts that the holder of a token learns from a node that has proved itself.
 #[derive(Debug)]
 pub struct TokenGrant {
     /// The authority of the control plane.

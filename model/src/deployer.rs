@@ -1,4 +1,4 @@
-//! What the role `deployer` may change. These are functions of a state, which a node asks before it proposes a command.
+//! The changes that the role `deployer` may make. These are functions of a state, which a node asks before it proposes a command.
 //!
 //! A command is judged twice: by what it asks for, so that no rejection tells of hidden resources, and by the rows that
 //! it changes on a fork. Both are allow-lists. `needs` compares what two specs get, and `repositories` is about images.

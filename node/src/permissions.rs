@@ -7,7 +7,7 @@ use node_core::NodeContext;
 /// Most clusters that a description names.
 const NAMED_MAX: usize = 10;
 
-/// What each role adds to those that it includes.
+/// The rights that each role adds to those that it includes.
 const ALLOWS: [(Role, &str); 10] = [
     (Role::Viewer, "Read resources and logs."),
     (Role::Support, "Restart jobs, and silence alerts for a day."),
@@ -46,7 +46,7 @@ pub(crate) fn bindings_named<'a>(state: &'a State, name: &str) -> Vec<&'a RoleBi
         .collect()
 }
 
-/// What a binding allows, and where.
+/// The rights of a binding, and where they hold.
 pub(crate) fn describe(state: &State, row: &RoleBinding) -> v1::Permission {
     let has = |role: Role| row.roles().any(|own| own.includes(role));
     // A deployer pushes only the images of its deployments.

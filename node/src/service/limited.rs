@@ -1,4 +1,4 @@
-//! What the services of single jobs and hosts share for callers whose role is limited.
+//! Checks that the services of single jobs and hosts share for callers whose role is limited.
 
 use crate::permissions;
 use api::BoxStream;

@@ -4,7 +4,7 @@ use crate::NodeContext;
 use model::{Caller, Deployer, Name, State};
 
 impl NodeContext {
-    /// What a caller may change as a deployer; `None` for an operator of the whole tenant.
+    /// The rules for a caller's changes as a deployer; `None` for an operator of the whole tenant.
     pub fn deployer<'a>(
         &'a self,
         state: &'a State,

@@ -1,4 +1,4 @@
-//! What a trial adds to the answer of the log.
+//! The details that a trial adds to the answer of the log.
 
 use api::v1;
 

@@ -21,7 +21,8 @@ fn state() -> State {
         apply(tenant(of));
         apply(host(of, "h1"));
     }
-    for role in Role::ALL {
+    // A deployer always has a limit.
+    for role in Role::ALL.into_iter().filter(|role| *role != Role::Deployer) {
         apply(Command::bind_role(name(&format!("cluster-{role}")), Scope::Cluster, role));
         apply(Command::bind_role(name(&format!("red-{role}")), red(), role));
     }
