@@ -25,6 +25,7 @@ export type Methods = {
   "Backups/Verify": { request: BackupsRequest; response: BackupsRequested };
   "Callers/CreateLink": { request: CreateLinkRequest; response: SignInLink };
   "Callers/Get": { request: GetCallerRequest; response: CallerInfo };
+  "Callers/GetPermissions": { request: GetPermissionsRequest; response: Permissions };
   "Catalog/Download": { request: DownloadCatalogRequest; stream: CatalogChunk };
   "Catalog/Get": { request: GetCatalogRequest; response: CatalogPackage };
   "Catalog/GetSource": { request: GetSourceRequest; response: ExtensionSource };
@@ -586,6 +587,8 @@ export type CallerInfo = {
   tenants: string[];
   provider: string;
   subject: string;
+  limits: RoleLimit[];
+  limited_methods: string[];
 };
 
 export type CatalogChunk = {
@@ -1474,6 +1477,11 @@ export type GetControlPlaneStatusRequest = {
 export type GetNodeStatusRequest = {
 };
 
+export type GetPermissionsRequest = {
+  tenant: string;
+  name: string;
+};
+
 export type GetProgramsRequest = {
 };
 
@@ -1861,6 +1869,12 @@ export type LastLinesList = {
   unanswered_nodes: number[];
 };
 
+export type LimitedRoles = {
+  roles: Role[];
+  selector?: string;
+  deployments: string[];
+};
+
 export type ListAlertsRequest = {
   tenant: string;
   notifier: string;
@@ -1873,6 +1887,7 @@ export type ListAlertsResponse = {
   total: number;
   notifiers: NotifierHealth[];
   revision: number;
+  limited: boolean;
 };
 
 export type ListAuditRequest = {
@@ -2067,6 +2082,7 @@ export type ListLastLinesRequest = {
   newest_spec: boolean;
   production: boolean;
   limit: number;
+  within: string[];
 };
 
 export type ListNodesResponse = {
@@ -2626,6 +2642,24 @@ export type PendingRestore = {
   since?: string;
   failed: boolean;
   text: string;
+};
+
+export type Permission = {
+  binding: string;
+  tenant: string;
+  limit?: RoleLimit;
+  roles: Role[];
+  allows: string[];
+  cluster_count: number;
+  clusters: string[];
+  place: string;
+  people: string;
+  notes: string[];
+};
+
+export type Permissions = {
+  name: string;
+  permissions: Permission[];
 };
 
 export type PersonToken = {
@@ -3209,6 +3243,8 @@ export type RestartJobRequest = {
   resource: string;
   validate_only: boolean;
   request_id: string;
+  cluster?: string;
+  application?: string;
 };
 
 export type RestartPolicy = "always" | "on_failure" | "never";
@@ -3276,7 +3312,7 @@ export type RevokePersonResponse = {
   remaining: Token[];
 };
 
-export type Role = "viewer" | "operator" | "admin" | "secrets" | "exec" | "release_manager" | "validator" | "publisher" | "tunnel";
+export type Role = "viewer" | "operator" | "admin" | "secrets" | "exec" | "release_manager" | "validator" | "publisher" | "tunnel" | "support" | "deployer";
 
 export type RoleBinding = {
   meta: Meta;
@@ -3285,6 +3321,8 @@ export type RoleBinding = {
   more_roles: Role[];
   provider?: string;
   claims: { [key: string]: string };
+  selector: { [key: string]: string };
+  deployments: string[];
 };
 
 export type RoleBindingDraft = {
@@ -3293,6 +3331,12 @@ export type RoleBindingDraft = {
   more_roles: Role[];
   provider?: string;
   claims: { [key: string]: string };
+  limited?: LimitedRoles;
+};
+
+export type RoleLimit = {
+  selector: string;
+  deployments: string[];
 };
 
 export type RollbackDeploymentRequest = {
