@@ -225,12 +225,11 @@ impl<'a> Deployer<'a> {
                     && !self.deployments(false).flat_map(|row| &row.revisions).any(|past| {
                         past.spec.package == own.meta.name && past.spec.version == own.version
                     });
-                let is_own = is_new || self.owns_package(own.meta.name.as_str());
-                require(
-                    was == is || is_own,
-                    "package",
-                    "change a package that another deployment uses",
-                )
+                if was == is || self.owns_package(own.meta.name.as_str()) {
+                    return Ok(());
+                }
+                require(is_new, "package", "change a package that another deployment uses")?;
+                self.check_shared_version(own)
             }
             Row::Object(own) => {
                 let is_owner =

@@ -3,7 +3,7 @@
 use super::{CheckResult, Deployer, owner_of};
 use crate::{
     Application, ChartSpec, ContainerOptions, Deployment, DeploymentSpec, DriverKind, Name,
-    Network, ObjectKind, Process, Targets, Value, ValuePart, Volume, Workload,
+    Network, ObjectKind, Package, Process, Targets, Value, ValuePart, Volume, Workload,
     catalog::sidecar::override_of,
     deployment::{settings::ProfileSelection, workload::workload},
     limits::CLUSTER_OVERRIDES_MAX,
@@ -72,10 +72,55 @@ impl Deployer<'_> {
         Ok(())
     }
 
+    /// Rejects a new version of a shared package, unless one of its deployments has been granted all that it needs.
+    /// An operator may deploy it elsewhere.
+    pub(super) fn check_shared_version(&self, package: &Package) -> CheckResult {
+        let users = self.deployments(true).filter(|row| row.spec.package == package.meta.name);
+        // `None` is the least, so one deployment without a further need is enough.
+        let further = users.map(|row| self.further_need(row, package)).min().flatten();
+        let Some(((field, need), position)) = further else { return Ok(()) };
+        let field = format!("spec.applications[{position}].{field}");
+        Err(Self::refusal(&field, &format!("add {need} to a package that another deployment uses")))
+    }
+
+    /// A need of a version that the granted ones lack in the same profile. Overrides could hide it, so they are left out.
+    fn further_need(
+        &self,
+        row: &Deployment,
+        package: &Package,
+    ) -> Option<((&'static str, String), usize)> {
+        let granted = self.granted_specs(row);
+        let named = package.catalog.profiles.iter().map(|own| Some(own.name.clone()));
+        named.chain([None]).find_map(|profile| {
+            let mut bare = DeploymentSpec { profile, ..row.spec.clone() };
+            bare.overrides.clear();
+            bare.on_clusters.clear();
+            bare.parameters.clear();
+            let mut further = self.needs_with(row, (package, &bare), &[]);
+            for earlier in &granted {
+                let Some(stored) = self.state.package_of(self.tenant, earlier) else { continue };
+                if !further.is_empty() {
+                    let had = self.needs_with(row, (stored, &bare), &[]);
+                    further.retain(|need, _| !had.contains_key(need));
+                }
+            }
+            further.pop_first()
+        })
+    }
+
     /// The needs of a spec on a cluster that is `among` these targets.
     fn needs(&self, row: &Deployment, spec: &DeploymentSpec, among: &[&Targets]) -> Needs {
+        let package = self.state.package_of(self.tenant, spec);
+        package.map(|own| self.needs_with(row, (own, spec), among)).unwrap_or_default()
+    }
+
+    fn needs_with(
+        &self,
+        row: &Deployment,
+        (package, spec): (&Package, &DeploymentSpec),
+        among: &[&Targets],
+    ) -> Needs {
         let mut needs = Needs::new();
-        let Some(package) = self.state.package_of(self.tenant, spec) else { return needs };
         let entries = || spec.on_clusters.iter().filter(|entry| among.contains(&&entry.clusters));
         let choice = ProfileSelection::new(package, spec, entries());
         for (position, application) in package.applications.iter().enumerate() {

@@ -108,9 +108,9 @@ impl Deployer<'_> {
         let is_named = named.is_some() && named >= longest_name(false);
         let mut own = self.own_images();
         own.retain(|image| self.holds(repository, *image));
-        // A copy of its image that somebody has pushed elsewhere gives it nothing.
-        is_named && (!own.is_empty() || !is_of_others(repository))
-            || self.is_source(repository)
+        // It may have claimed a source while that was unused. A copy of its image that somebody has pushed elsewhere
+        // gives it nothing.
+        (is_named || self.is_source(repository)) && (!own.is_empty() || !is_of_others(repository))
             || own.iter().any(|image| self.holders(*image).len() == 1)
     }
 

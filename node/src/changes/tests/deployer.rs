@@ -154,6 +154,7 @@ fn refusals() -> Vec<(Ask, &'static str, &'static str)> {
         (Ask::Patch("kind: Deployment, metadata: {name: till}, spec: {targets: {clusters: [north, south]}}"), "targets", "the targets"),
         (Ask::Patch("kind: Deployment, metadata: {name: till}, spec: {overrides: {web: {targets: {clusters: [south]}}}}"), "overrides", "targets of an application"),
         (Ask::Apply("kind: Package, metadata: {name: shop, labels: {a: b}}, spec: {version: '2', applications: [{name: web, version: '1', driver: exec, image: 'IMAGE'}]}"), "package", "another deployment uses"),
+        (Ask::Apply("kind: Package, metadata: {name: shop}, spec: {version: '4', applications: [{name: web, version: '1', driver: exec, image: 'IMAGE', env: {B: {secret: {name: prod, key: k}}}}]}"), "env", "secret prod to a package"),
         (Ask::Apply("kind: Package, metadata: {name: till, labels: {kind: extension}}, spec: {version: x, applications: [{name: web, version: '1', driver: exec, image: 'IMAGE'}]}"), "labels", "extension"),
         (Ask::Update(GRANTED.into(), "targets: {clusters: [south]}".into()), "env", "secret prod"),
         (instead("env: {B: {secret: {name: prod, key: k}}}"), "env", "secret prod"),

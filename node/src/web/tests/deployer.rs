@@ -3,7 +3,7 @@
 use super::*;
 use api::v1::{self, deploy_request::Source, deployments_client::DeploymentsClient};
 use model::RoleLimit;
-use node_core::testing::{cluster, operator};
+use node_core::testing::{cluster, deployment, digest, image, operator, package, spec};
 
 async fn deploy(node: &TestNode, caller: &str, deployment: &str, image: &str) -> tonic::Code {
     let clusters = v1::targets::Targets::Clusters(v1::ClusterNames { names: vec!["north".into()] });
@@ -119,4 +119,26 @@ async fn equal_digest_neither_gives_nor_takes_nor_names_a_repository() {
     let refusal = Box::pin(apply.apply_manifests(request)).await.unwrap_err();
     let refusal = api::status::ClientError::from(refusal);
     assert!(refusal.message.contains("from a repository that"), "{refusal:?}");
+}
+
+#[tokio::test]
+async fn claimed_source_ends_when_only_others_run_from_it() {
+    let node = start().await;
+    let mut claiming = package("acme", "shop", digest(1));
+    if let Command::ApplyPackage { draft, .. } = &mut claiming {
+        let claim = format!("shop-pay:1@{}", digest(1));
+        draft.annotations.insert(model::SOURCES_ANNOTATION.to_owned(), claim);
+    }
+    let shop = deployment("acme", "shop", spec("shop", "north"));
+    for command in [cluster("acme", "north"), image("acme", digest(1)), claiming, shop] {
+        node.decide(command).await;
+    }
+    push_container(&node, ("shop-pay", "1"), "d").await;
+    let pipeline = client(&node, "pipeline", Role::Viewer).await;
+    let limit = RoleLimit { deployments: [name("shop")].into(), ..RoleLimit::default() };
+    node.decide(Command::bind_limited(name("pipeline"), name("acme"), Role::Deployer, limit)).await;
+    let path = "/v2/acme/shop-pay/manifests/1";
+    assert_eq!(pipeline.get(path).await.status, 200);
+    assert_eq!(deploy(&node, "ci", "billing", "shop-pay:1").await, tonic::Code::Ok);
+    assert_eq!(pipeline.get(path).await.status, 403);
 }
