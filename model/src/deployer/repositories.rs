@@ -35,6 +35,22 @@ impl Deployer<'_> {
         specs.flat_map(|spec| self.images_of(spec)).collect()
     }
 
+    /// Whether one of its deployments runs an image that it cannot have taken from anywhere but this repository, or
+    /// one of this repository that somebody else has chosen. An equal image from elsewhere proves nothing.
+    fn runs_from(&self, repository: &Repository) -> bool {
+        let caller = self.caller.to_string();
+        let given = self.deployments(true).filter_map(|row| {
+            let earlier = row.revisions.iter().rev().map(|past| (&past.note.by, &past.spec));
+            let mut all = [(&row.note.by, &row.spec)].into_iter().chain(earlier);
+            all.find(|(by, _)| **by != caller).map(|(_, spec)| spec)
+        });
+        let (given, own) = (Vec::from_iter(given), self.own_images());
+        let is_given =
+            |image: &Digest| given.iter().any(|spec| self.images_of(spec).contains(image));
+        let mut held = own.iter().filter(|image| self.holds(repository, **image));
+        held.any(|image| is_given(image) || self.holders(*image).len() == 1)
+    }
+
     /// Whether one of its deployments was deployed from a repository, whichever others have the same image.
     fn is_source(&self, repository: &Repository) -> bool {
         let specs = self.deployments(true).flat_map(|row| self.granted_specs(row));
@@ -110,7 +126,13 @@ impl Deployer<'_> {
         own.retain(|image| self.holds(repository, *image));
         // It may have claimed a source while that was unused. A copy of its image that somebody has pushed elsewhere
         // gives it nothing.
-        (is_named || self.is_source(repository)) && (!own.is_empty() || !is_of_others(repository))
+        let is_source = self.is_source(repository);
+        let is_shared = if is_source || named == Some(text.len()) {
+            !own.is_empty()
+        } else {
+            self.runs_from(repository)
+        };
+        (is_named || is_source) && (is_shared || !is_of_others(repository))
             || own.iter().any(|image| self.holders(*image).len() == 1)
     }
 
@@ -132,7 +154,7 @@ impl Deployer<'_> {
     /// Rejects a repository whose images it may not run. It gets no further use of a registry's login.
     pub fn check_source(&self, repository: &Repository) -> CheckResult {
         let is_open = match self.has_login(repository) {
-            Some(true) => self.own_images().iter().any(|image| self.holds(repository, *image)),
+            Some(true) => self.runs_from(repository),
             Some(false) => true,
             None => repository.as_str() == SHIPPED || self.owns(repository),
         };
