@@ -73,6 +73,8 @@ async fn deployer_has_only_the_repositories_of_its_deployments() {
     assert_eq!(deploy(&node, "pipeline", "shop", "web:4").await, tonic::Code::Ok);
 
     // An equal image in its own repository opens no other.
+    push_container(&node, ("shop", "8"), "e").await;
+    assert_eq!(deploy(&node, "pipeline", "shop", "shop:8").await, tonic::Code::Ok);
     assert_eq!(push_container(&node, ("shop", "9"), "d").await, digests[3]);
     assert_eq!(deploy(&node, "pipeline", "shop", "shop:9").await, tonic::Code::Ok);
     assert_eq!(pipeline.get("/v2/acme/shop-pay/manifests/1").await.status, 403);
