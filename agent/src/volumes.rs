@@ -5,6 +5,7 @@
 //! and `docker` imports Docker's data. Nothing here deletes data by its own decision.
 
 pub(crate) mod archive;
+pub(crate) mod claims;
 pub(crate) mod copy;
 mod docker;
 pub(crate) mod exchange;
@@ -25,7 +26,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use artifact::Digest;
 use guard::files::{self, remove_tree};
@@ -75,6 +76,7 @@ pub struct VolumeStore {
     marking: Mutex<()>,
     /// Held while the list of known volumes is changed.
     registering: Mutex<()>,
+    claims: OnceLock<Arc<dyn claims::Claims>>,
 }
 
 /// A folder for work in progress. It is removed with this value.
@@ -107,6 +109,7 @@ impl VolumeStore {
             temporaries: AtomicU64::default(),
             marking: Mutex::default(),
             registering: Mutex::default(),
+            claims: OnceLock::new(),
         }
     }
 
