@@ -51,6 +51,7 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
             dump: vec!["dump".to_owned()],
             load: vec!["load".to_owned()],
             files: Default::default(),
+            pod: Default::default(),
         }),
         None => BackupMethod::Pause,
     };

@@ -320,6 +320,7 @@ pub(crate) fn items_of(command: &Command) -> usize {
         Command::RemoveContent { names, .. } => names.len(),
         Command::Volume(command) => match &**command {
             VolumeCommand::Report { found, deleted, .. } => found.len() + deleted.len(),
+            VolumeCommand::ReportClaims { claims, released, .. } => claims.len() + released.len(),
             VolumeCommand::ReportMissing { missing, .. } => missing.len(),
             _ => 0,
         },

@@ -209,6 +209,7 @@ pub use steps::{
 };
 pub use task::*;
 pub use volume::binding::{bound_hosts, hosts_with_copies, sharing_jobs};
+pub use volume::claim::{ClaimFacts, ClaimObstacle};
 pub use volume::expected::ExpectedData;
 pub use volume::loss::{DataLoss, LossCause};
 pub use volume::marks::{

@@ -6,6 +6,8 @@
 //! The copy that was used last is the current one, and `binding` keeps the job there.
 
 pub(crate) mod binding;
+pub(crate) mod claim;
+mod command;
 pub(crate) mod expected;
 pub(crate) mod host_folder;
 mod kept;
@@ -17,10 +19,11 @@ pub(crate) mod replacement;
 pub(crate) mod restore;
 pub(crate) mod shipped;
 
+pub use command::VolumeCommand;
+
 use crate::{
-    Added, CopyConflict, DataReport, Digest, DriverKind, Job, JobKey, Name, Placement, Revision,
-    Slot, State, Timestamp, Version, Workload, catalog::volume::is_plain,
-    deployment::workload::has_stopped,
+    Added, CopyConflict, Digest, DriverKind, Job, JobKey, Name, Placement, Revision, Slot, State,
+    Timestamp, Version, Workload, catalog::volume::is_plain, deployment::workload::has_stopped,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, sync::Arc};
@@ -90,6 +93,8 @@ pub struct StoredVolume {
     pub is_fresh: Added<1822, bool>,
     /// The first paths at which the site's version has stayed in place of a shipped one.
     pub changed_files: Added<1850, Vec<String>>,
+    /// The last report of its agent, if it is a claim.
+    pub claim: Added<1900, Option<crate::ClaimFacts>>,
 }
 
 /// A deployment that was deleted, and whose volumes stay.
@@ -101,72 +106,6 @@ pub struct DataOwner {
     pub version: Version,
     /// The deployments that have used it.
     pub users: BTreeSet<Name>,
-}
-
-/// A command about volumes. Variants are appended only.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum VolumeCommand {
-    /// Request the deletion of a copy that no job uses.
-    Delete(VolumeKey),
-    /// Request the deletion of a deployment, if it exists, and of all volumes of its name.
-    DeleteWithDeployment {
-        /// Tenant.
-        tenant: Name,
-        /// Deployment.
-        deployment: Name,
-        /// Do not wait for unreachable hosts to stop the jobs.
-        force: bool,
-    },
-    /// An archive was unpacked into this copy, which becomes the current one.
-    Imported(VolumeKey),
-    /// An agent's report. Keys of other hosts are ignored. At most 4,096.
-    Report {
-        /// Tenant.
-        tenant: Name,
-        /// Reporting host.
-        host: Name,
-        /// Volumes on its disk that control did not name.
-        found: Vec<VolumeKey>,
-        /// Volumes that it has deleted as requested.
-        deleted: Vec<VolumeKey>,
-    },
-    /// An agent's report of all its data, after a restore or a change of its machine.
-    ReportData(DataReport),
-    /// Make this copy the current one, whatever it has.
-    Choose(VolumeKey),
-    /// This copy was read as an archive with this digest.
-    Exported(VolumeKey, Digest),
-    /// Like `Imported`, with the digest of the archive.
-    ImportedArchive(VolumeKey, Digest),
-    /// A request or report about backups.
-    Backup(crate::BackupKey, crate::BackupCommand),
-    /// An agent's report of volumes that have vanished from its disk. Keys of other hosts are ignored. At most 4,096.
-    ReportMissing {
-        /// Tenant.
-        tenant: Name,
-        /// Reporting host.
-        host: Name,
-        /// The volumes.
-        missing: Vec<VolumeKey>,
-    },
-    /// The agent has forgotten its orders, so it has to confirm its copies.
-    Recheck {
-        /// Tenant.
-        tenant: Name,
-        /// Its host.
-        host: Name,
-    },
-    /// Go on without the data that this copy lacks.
-    AcceptLoss(VolumeKey),
-    /// A step of a restore.
-    Restore(Box<crate::RestoreCommand>),
-    /// A step of a move.
-    Move(crate::MoveCommand),
-    /// An agent's report of [`StoredVolume::changed_files`].
-    ReportChangedFiles(
-        #[serde(serialize_with = "crate::common::added::added_value::<18, _, _>")] VolumeKey,
-        Vec<String>,
-    ),
 }
 
 impl fmt::Display for VolumeId {

@@ -318,6 +318,7 @@ async fn dump_waits_for_its_job_and_an_interrupted_load_is_not_repeated() {
         dump: command.clone(),
         load: command,
         files: Default::default(),
+        pod: Default::default(),
     });
     let mut site = backed_up(BackupOrder { method, ..hourly() }).await;
     let order = v1::RestoreOrder { overwrite: true, ..site.replacement() };
@@ -344,7 +345,13 @@ async fn dump_waits_for_its_job_and_an_interrupted_load_is_not_repeated() {
 #[tokio::test(start_paused = true)]
 async fn failed_load_is_undone_once_also_after_a_restart() {
     let (application, dump) = (Name::new("db").unwrap(), vec!["psql".to_owned()]);
-    let dump = BackupDump { application, load: dump.clone(), dump, files: Default::default() };
+    let dump = BackupDump {
+        application,
+        load: dump.clone(),
+        dump,
+        files: Default::default(),
+        pod: Default::default(),
+    };
     let mut site = backed_up(BackupOrder { method: BackupMethod::Dump(dump), ..hourly() }).await;
     let order = v1::RestoreOrder { overwrite: true, ..site.replacement() };
     site.world().data = "rows 2".to_owned();

@@ -143,18 +143,26 @@ fn retention_from_proto(text: &str) -> FieldResult<Option<Retention>> {
 }
 
 fn dump_to_proto(method: &BackupMethod) -> Option<v1::BackupDump> {
-    let BackupMethod::Dump(BackupDump { application, dump, load, files }) = method.clone() else {
+    let BackupMethod::Dump(BackupDump { application, dump, load, files, pod }) = method.clone()
+    else {
         return None;
     };
     let without_files = *files == DumpFiles::Omitted;
-    Some(v1::BackupDump { application: application.to_string(), dump, load, without_files })
+    Some(v1::BackupDump {
+        application: application.to_string(),
+        dump,
+        load,
+        without_files,
+        pod: pod.0,
+    })
 }
 
 fn dump_from_proto(spec: v1::BackupDump) -> FieldResult<BackupMethod> {
     let named = Some(spec.application).filter(|name| !name.is_empty());
     let application = field::name("application", &field::required("application", named)?)?;
     let files = if spec.without_files { DumpFiles::Omitted } else { DumpFiles::Paused }.into();
-    Ok(BackupMethod::Dump(BackupDump { application, dump: spec.dump, load: spec.load, files }))
+    let (dump, load, pod) = (spec.dump, spec.load, spec.pod.into());
+    Ok(BackupMethod::Dump(BackupDump { application, dump, load, files, pod }))
 }
 
 fn mode_to_proto(mode: BackupMode) -> i32 {

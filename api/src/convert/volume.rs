@@ -4,10 +4,10 @@ use super::{
     field::{self, FieldResult},
     job::{key_from_proto, key_to_proto},
 };
-use crate::{reason::bad_field, v1};
+use crate::{reason::bad_field, v1, v1::claim_report::Obstacle};
 use model::{
-    Assignment, DataMark, DataReport, FoundCopy, Name, Revision, RunningCopy, State, StoredVolume,
-    VolumeKey,
+    Assignment, ClaimFacts, ClaimObstacle, DataMark, DataReport, FoundCopy, Name, Revision,
+    RunningCopy, State, StoredVolume, VolumeKey,
 };
 
 /// The message of a copy, without its size.
@@ -55,6 +55,9 @@ pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::Stor
         host_path: key.id.host_folder().map(str::to_owned),
         update_copies: state.update_copies_of(key).map(|own| field::time(own.time)).collect(),
         changed_files: copy.changed_files.0.clone(),
+        claim: key.id.claim().map(|(namespace, name)| format!("{namespace}/{name}")),
+        backup_obstacle: copy.claim.and_then(|facts| facts.obstacle).map(|why| why.to_string()),
+        is_foreign: copy.claim.is_some_and(|facts| facts.is_foreign),
         restore: super::restore::pending(state, key, copy),
         loss: state.awaited_data(key).or_else(|| state.open_loss(key).map(ToString::to_string)),
         lost_on: state.open_loss(key).map(|loss| loss.host.to_string()),
@@ -76,6 +79,33 @@ pub fn key_of_resource(resource: &str) -> FieldResult<VolumeKey> {
         let remedy = "write it as `muster get volumes` shows it, such as shop/north/data";
         bad_field("resource", "resource is not the name of a volume", remedy)
     })
+}
+
+/// The message of an agent about a claim.
+pub fn claim_to_proto(name: &str, facts: ClaimFacts) -> v1::ClaimReport {
+    let ClaimFacts { obstacle, is_unused, is_foreign } = facts;
+    let obstacle = match obstacle {
+        None => Obstacle::Unspecified,
+        Some(ClaimObstacle::Unbound) => Obstacle::Unbound,
+        Some(ClaimObstacle::SeveralNodes) => Obstacle::SeveralNodes,
+        Some(ClaimObstacle::NotAFolder) => Obstacle::NotAFolder,
+        Some(ClaimObstacle::NoAccess) => Obstacle::NoAccess,
+        Some(ClaimObstacle::OfOperator) => Obstacle::OfOperator,
+    };
+    v1::ClaimReport { volume: name.to_owned(), obstacle: obstacle.into(), is_unused, is_foreign }
+}
+
+/// The facts of a reported claim. An unknown obstacle is one too.
+pub fn claim_from_proto(report: &v1::ClaimReport) -> ClaimFacts {
+    let obstacle = match Obstacle::try_from(report.obstacle) {
+        Ok(Obstacle::Unspecified) => None,
+        Ok(Obstacle::Unbound) => Some(ClaimObstacle::Unbound),
+        Ok(Obstacle::SeveralNodes) => Some(ClaimObstacle::SeveralNodes),
+        Ok(Obstacle::NotAFolder) | Err(_) => Some(ClaimObstacle::NotAFolder),
+        Ok(Obstacle::NoAccess) => Some(ClaimObstacle::NoAccess),
+        Ok(Obstacle::OfOperator) => Some(ClaimObstacle::OfOperator),
+    };
+    ClaimFacts { obstacle, is_unused: report.is_unused, is_foreign: report.is_foreign }
 }
 
 /// The message of an agent about its data.

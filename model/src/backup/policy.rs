@@ -12,6 +12,9 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
+/// The longest name in Kubernetes, after its kind.
+const POD_MAX_BYTES: usize = 300;
+
 /// The deployments whose data is backed up, when, and where to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BackupPolicy {
@@ -65,6 +68,8 @@ pub struct BackupDump {
     pub load: Vec<String>,
     /// The way in which the files of that application are saved beside it.
     pub files: Added<1716, DumpFiles>,
+    /// The pod or workload of a chart, as for `--pod`; empty for the only pod that mounts a claim.
+    pub pod: Added<1901, String>,
 }
 
 /// The way in which files are saved beside a dump. Variants are appended only.
@@ -206,7 +211,14 @@ impl BackupPolicy {
             return Err(check::too_many("spec.deployments", number, BACKUP_DEPLOYMENTS_MAX));
         }
         for (name, method) in &self.deployments {
-            let BackupMethod::Dump(BackupDump { dump, load, .. }) = method else { continue };
+            let BackupMethod::Dump(BackupDump { dump, load, pod, .. }) = method else { continue };
+            if pod.len() > POD_MAX_BYTES
+                || pod.starts_with('-')
+                || !pod.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-./".contains(&byte))
+            {
+                let rule = "pod names a pod or a workload, such as db-0 or statefulset/db";
+                return invalid(&format!("dumps.{name}.pod"), rule);
+            }
             for (field, command) in [("dump", dump), ("load", load)] {
                 let bytes: usize = command.iter().map(|word| word.len() + 1).sum();
                 if command.first().is_none_or(String::is_empty)

@@ -122,6 +122,7 @@ fn volume_owner(command: &VolumeCommand) -> (Owner<'_>, &'static str) {
             (Owner::Agent(&key.tenant, &key.host), "backups")
         }
         VolumeCommand::Report { tenant, host, .. }
+        | VolumeCommand::ReportClaims { tenant, host, .. }
         | VolumeCommand::ReportMissing { tenant, host, .. }
         | VolumeCommand::Recheck { tenant, host }
         | VolumeCommand::ReportData(crate::DataReport { tenant, host, .. }) => {

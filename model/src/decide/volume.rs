@@ -1,5 +1,6 @@
 //! Volumes: rows for the volumes that jobs get, reports of agents, imports and deletions.
 
+mod claim;
 mod deleted_data;
 mod expected;
 mod host_folder;
@@ -47,6 +48,9 @@ impl Decision<'_> {
                 self.report_missing((tenant, host), missing)
             }
             VolumeCommand::ReportChangedFiles(key, paths) => self.report_changed_files(key, paths),
+            VolumeCommand::ReportClaims { tenant, host, claims, released } => {
+                self.report_claims((tenant, host), claims, released)
+            }
             VolumeCommand::ReportData(report) => self.report_data(report),
             VolumeCommand::Report { tenant, host, found, deleted } => {
                 self.report_volumes((tenant, host), found, deleted)
@@ -148,6 +152,7 @@ impl Decision<'_> {
             given_up_in: Added::default(),
             is_fresh: Added::default(),
             changed_files: Added::default(),
+            claim: Added::default(),
         });
         let used = volume.used;
         change(&mut volume);

@@ -231,6 +231,7 @@ fn volume(command: &VolumeCommand) -> Option<Entry> {
         VolumeCommand::AcceptLoss(key) => of_volume("volume.accept-loss", key),
         VolumeCommand::Report { .. }
         | VolumeCommand::ReportChangedFiles(..)
+        | VolumeCommand::ReportClaims { .. }
         | VolumeCommand::ReportData(_)
         | VolumeCommand::ReportMissing { .. }
         | VolumeCommand::Move(_)

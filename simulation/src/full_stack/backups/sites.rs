@@ -103,7 +103,13 @@ fn package() -> Vec<Command> {
 fn policy() -> Command {
     let (dump, load) = (vec!["dump".to_owned()], vec!["load".to_owned()]);
     let files = model::DumpFiles::Omitted.into();
-    let dump = BackupMethod::Dump(BackupDump { application: name(SERVER), dump, load, files });
+    let dump = BackupMethod::Dump(BackupDump {
+        application: name(SERVER),
+        dump,
+        load,
+        files,
+        pod: Default::default(),
+    });
     let spec = ObjectSpec::BackupPolicy(BackupPolicy {
         deployments: [(name(PAUSED), BackupMethod::Pause), (name(DUMPED), dump)].into(),
         schedule: Schedule {
