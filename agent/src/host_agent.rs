@@ -1,6 +1,7 @@
 //! Runs an agent on a real machine: data folder, identity, driver and network.
 
 pub(crate) mod folder;
+mod mirror;
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -130,7 +131,7 @@ async fn run(
     };
     let certificate = RotatingCertificate::new(bundle);
     let mut keeping = JoinSet::new();
-    let (driver, backups): (Arc<dyn Driver>, _) = match kubernetes {
+    let (driver, backups): (Arc<dyn Driver>, _) = match kubernetes.clone() {
         Some(cluster) => {
             let secrets = pull_secrets(&config, &cluster, &certificate);
             if let Some(kept) = kept {
@@ -159,7 +160,7 @@ async fn run(
     let known = (addresses, config.session.servers_max);
     let control_nodes = Arc::new(ControlNodePool::new(tcp.clone(), &certificate, wire, known)?);
     let images = Arc::new(StoredImages::open(disk.clone(), &config, control_nodes.clone()).await?);
-    drop(config.mirror().map(|address| keeping.spawn(images.clone().run_mirror(address))));
+    keeping.spawn(mirror::run(images.clone(), config.mirror(), kubernetes, local.clone()));
     let renewal = CertificateRenewal {
         network: tcp,
         disk,

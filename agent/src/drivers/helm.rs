@@ -61,6 +61,7 @@ mod typed_secret;
 mod values;
 mod workloads;
 
+pub(crate) use images::restore_images;
 pub use open::mirror_bypasses;
 pub(crate) use programs::Kubernetes;
 pub(crate) use pull_secrets::PullSecrets;

@@ -19,6 +19,7 @@ use artifact::container::{ImageConfig, OciDocument, for_architecture};
 use guard::spec::PodImage;
 use serde_json::json;
 use storage::Disk;
+use tokio::sync::Notify;
 
 use super::container::{DescribedLayer, digest_of_model, machine};
 use super::stored::StoredImages;
@@ -42,12 +43,24 @@ pub(super) struct Mirror {
     pub(super) is_enabled: bool,
     pub(super) archives: Archives,
     /// See [`super::HostImages::serve`].
-    pub(super) served: Mutex<Vec<String>>,
+    served: Mutex<Vec<String>>,
+    /// See [`StoredImages::layer_missed`].
+    missed: Notify,
 }
 
 impl Mirror {
     pub(super) fn new(images: &Path, is_enabled: bool) -> Self {
-        Self { is_enabled, archives: Archives(images.join("mirror")), served: Mutex::default() }
+        let archives = Archives(images.join("mirror"));
+        Self { is_enabled, archives, served: Mutex::default(), missed: Notify::new() }
+    }
+
+    pub(super) fn serve(&self, names: Vec<String>) {
+        let mut served = storage::lock(&self.served);
+        // Pulls may have failed while the agent was down.
+        if served.is_empty() && !names.is_empty() {
+            self.missed.notify_one();
+        }
+        *served = names;
     }
 }
 
@@ -101,6 +114,20 @@ pub(super) struct MirroredImage {
 }
 
 impl<D: Disk> StoredImages<D> {
+    /// Waits until the node may have asked for a packed layer of a served image, which it does after deleting that image.
+    pub(crate) async fn layer_missed(&self) {
+        self.mirror.missed.notified().await;
+    }
+
+    /// The images that the mirror is to serve.
+    pub(crate) async fn served(&self) -> Vec<PodImage> {
+        let (names, mut all) = (storage::lock(&self.mirror.served).clone(), Vec::new());
+        for name in names {
+            all.push(self.describe_for_pods(&name).await);
+        }
+        all
+    }
+
     pub(super) fn form_of(&self, image: model::Digest) -> Form {
         match storage::lock(&self.uses).users_of(image) {
             (true, _) if self.mirror.is_enabled => Form::Archives,

@@ -326,7 +326,7 @@ impl<D: Disk> HostImages for StoredImages<D> {
     }
 
     fn serve(&self, names: Vec<String>) {
-        *storage::lock(&self.mirror.served) = names;
+        self.mirror.serve(names);
     }
 
     fn pod_image<'a>(&'a self, name: &'a str) -> BoxFuture<'a, PodImage> {

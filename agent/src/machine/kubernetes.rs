@@ -101,6 +101,11 @@ impl HostKubernetes {
         Some(Self { config, folder, authority, cluster, takes_charts: Arc::default() })
     }
 
+    /// The way to its cluster, which may not exist yet.
+    pub(crate) fn into_cluster(self) -> Kubernetes {
+        self.cluster
+    }
+
     /// Adds charts to the driver of the host's other jobs.
     pub(crate) fn driver(
         &self,

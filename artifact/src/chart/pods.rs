@@ -4,6 +4,10 @@ use serde_json::Value;
 
 /// The usual address at which an agent serves the images for pods.
 pub const MIRROR: &str = "127.0.0.1:740";
+/// A part of the error that containerd 2 reports if no registry has answered with a status after the mirror.
+pub const NO_STATUS: &str = "the-registry-is-unreachable-or-denies-access";
+/// A tag that no registry has. For it the mirror sends containerd to the registry, so a pull shows that one's error.
+pub const PROBE_TAG: &str = "muster-probe";
 
 /// The specifications of the pods that an object makes, also deep in a custom resource. Test hooks make none, because
 /// muster never runs them.

@@ -3,9 +3,11 @@
 //! The first part of a name is the tenant, the rest the repository: `acme/shop/web`. The replicated state has the
 //! names and tags, the content store the bytes. A push is acknowledged when a majority has both.
 //!
-//! Reading order: `path` (what a request asks for), `failure` (errors), `blobs`, `uploads`, `manifests`, `lists`, `deployer`.
+//! Reading order: `path` (what a request asks for), `failure` (errors), `blobs`, `uploads`, `manifests`, `lists`, `deployer`,
+//! `carried`.
 
 mod blobs;
+mod carried;
 mod deployer;
 mod failure;
 mod lists;
@@ -151,6 +153,9 @@ impl RegistryService {
         let method = request.method().clone();
         let query = Query::of(request.uri());
         let target = RegistryRoute::of(request.uri().path())?;
+        if let Some(answer) = self.carried(&caller, &target, (&method, request.headers())).await? {
+            return Ok(answer);
+        }
         let right = needed_right(&method, &target, &caller);
         let place = match &target {
             RegistryRoute::Base => return Ok(empty(StatusCode::OK)),

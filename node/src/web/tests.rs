@@ -2,6 +2,7 @@
 
 mod console;
 mod deployer;
+mod extensions;
 mod hooks;
 mod limits;
 mod metrics;

@@ -3,6 +3,7 @@
 
 mod pull;
 mod pull_pods;
+mod restore;
 mod wishes;
 
 use artifact::Reference;
@@ -15,6 +16,8 @@ use super::Kubernetes;
 use super::release::HelmRelease;
 use super::workloads::{Workloads, containers_of, identity, text};
 use crate::driver::{JobSpec, PodImage};
+
+pub(crate) use restore::restore_images;
 
 /// The things that have gone wrong in a pull, although the update goes on.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -64,8 +67,12 @@ impl ImageNotes {
 
 /// The image of a package that a pod means by this name.
 fn carried<'a>(spec: &'a JobSpec, image: &str) -> Option<&'a PodImage> {
+    find_image(&spec.pod_images, image)
+}
+
+fn find_image<'a>(all: &'a [PodImage], image: &str) -> Option<&'a PodImage> {
     let named = Reference::read(image).ok()?;
-    spec.pod_images.iter().find(|image| {
+    all.iter().find(|image| {
         Reference::read(&image.name).is_ok_and(|listed| {
             listed.place() == named.place()
                 && match &named.digest {

@@ -1,4 +1,4 @@
-//! The pulling part of the OCI distribution protocol. All else is not found, so containerd asks the image's registry.
+//! The pulling part of the OCI distribution protocol. For all else containerd goes on to the image's registry.
 
 use std::fs::File;
 use std::io;
@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use artifact::chart::pods::{NO_STATUS, PROBE_TAG};
 use artifact::{Digest, Reference};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -98,6 +99,7 @@ impl<D: Disk> StoredImages<D> {
         let found = self.find((registry, repository), kind, wanted).await;
         found
             .and_then(|content| send(content, from))
+            .or_else(|| pass_on(request, registry?, wanted))
             .unwrap_or_else(|| empty(StatusCode::NOT_FOUND))
     }
 
@@ -108,6 +110,7 @@ impl<D: Disk> StoredImages<D> {
         wanted: &str,
     ) -> Option<(Digest, Content)> {
         let (names, digest) = (storage::lock(&self.mirror.served).clone(), wanted.parse().ok());
+        let mut is_missed = false;
         for name in names {
             let Ok(reference) = Reference::read(&name) else { continue };
             let place = reference.place();
@@ -135,12 +138,39 @@ impl<D: Disk> StoredImages<D> {
                 {
                     Content::Document(self.document(digest_of_model(&digest)).await.ok()?)
                 }
-                _ => continue,
+                _ => {
+                    is_missed |= kind == "blobs";
+                    continue;
+                }
             };
             return Some((digest, content));
         }
+        if is_missed {
+            self.mirror.missed.notify_one();
+        }
         None
     }
+}
+
+/// The answer to containerd 2 when it looks up an image that is not here. Of all hosts it reports a 404 rather than a failed
+/// request, so ours would turn an outage of the registry into "not found". A redirect that leads nowhere yields to any
+/// status of the registry. containerd 1 ignores a 404, but would report that redirect.
+fn pass_on(request: &Request<()>, registry: &str, wanted: &str) -> Option<Answer> {
+    let client = request.headers().get(header::USER_AGENT)?.to_str().ok()?;
+    let version = client.strip_prefix("containerd/")?.trim_start_matches('v');
+    if request.method() != Method::HEAD || version.starts_with("1.") {
+        return None;
+    }
+    let location = if wanted == PROBE_TAG {
+        let is_local = ["localhost:", "127.", "[::1]"].iter().any(|own| registry.starts_with(own));
+        let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
+        format!("{}://{host}{}", if is_local { "http" } else { "https" }, request.uri().path())
+    } else {
+        format!("muster:{NO_STATUS}")
+    };
+    let mut answer = empty(StatusCode::TEMPORARY_REDIRECT);
+    answer.headers_mut().insert(header::LOCATION, location.parse().ok()?);
+    Some(answer)
 }
 
 fn empty(status: StatusCode) -> Answer {

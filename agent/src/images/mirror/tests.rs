@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::FutureExt;
 use storage::disk::real::RealDisk;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -79,8 +80,16 @@ async fn mirror_serves_only_the_images_that_it_is_told_to() {
     {
         assert_eq!(ask("GET", &other, "").await.0, "404", "{other}");
     }
+    for (version, status) in [("v1.7.27", "404"), ("v2.1.4-k3s1", "307"), ("2.1.9", "307")] {
+        let client = format!("User-Agent: containerd/{version}\r\n");
+        assert_eq!(ask("HEAD", "db/manifests/1?ns=example.com", &client).await.0, status);
+    }
+
+    let has_missed = || images.layer_missed().now_or_never().is_some();
+    assert_eq!([has_missed(), has_missed()], [true, false], "once after the start");
     images.serve(vec![new_name]);
     assert_eq!(ask("GET", &layer, "").await.0, "404");
+    assert!(has_missed());
 }
 
 #[tokio::test]

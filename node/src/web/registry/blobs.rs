@@ -11,7 +11,7 @@ use hyper::{
         X_CONTENT_TYPE_OPTIONS,
     },
 };
-use model::{ContentDigest, ContentName};
+use model::{Blob, ContentDigest, ContentName};
 
 impl RegistryService {
     /// Sends a blob or a part of it.
@@ -30,8 +30,17 @@ impl RegistryService {
             found => found?,
         };
         let blob = content.blob().ok_or_else(|| RegistryError::unknown(&name, &access.name()))?;
+        self.send_blob(access, (&digest, blob), (method, headers)).await
+    }
+
+    pub(super) async fn send_blob(
+        &self,
+        access: &Access,
+        (digest, blob): (&ContentDigest, Blob),
+        (method, headers): (&Method, &HeaderMap),
+    ) -> Answer {
         if *method == Method::HEAD && !self.artifacts.is_available(&access.tenant, blob).await {
-            return Err(RegistryError::unknown(&name, &access.name()));
+            return Err(RegistryError::unknown(&ContentName::Blob(digest.clone()), &access.name()));
         }
         let size = blob.size_bytes;
         let (status, (begin, end)) = match part(headers, size) {

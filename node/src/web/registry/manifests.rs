@@ -140,6 +140,19 @@ fn named(
     std::iter::once(manifest).chain(tags.into_iter().map(tag)).collect()
 }
 
+pub(super) fn manifest_response(bytes: Bytes, media_type: &str, digest: &str) -> Response<Body> {
+    let length = HeaderValue::from(bytes.len());
+    let mut response = Response::new(full(bytes));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_LENGTH, length);
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    // Earlier releases and other registries accept any type.
+    let media_type = if is_manifest_type(media_type) { media_type } else { "application/json" };
+    add(headers, CONTENT_TYPE, media_type);
+    add(headers, CONTENT_DIGEST, digest);
+    response
+}
+
 impl RegistryService {
     pub(super) async fn manifest(&self, access: &Access, mut name: ContentName) -> Answer {
         let mut content = match self.find(access, name.clone()).await {
@@ -156,16 +169,7 @@ impl RegistryService {
             return Err(RegistryError::unknown(&name, &access.name()));
         };
         let bytes = self.artifacts.whole_content(&access.tenant, manifest.blob).await?;
-        let mut response = Response::new(full(bytes.clone()));
-        let headers = response.headers_mut();
-        headers.insert(CONTENT_LENGTH, HeaderValue::from(bytes.len()));
-        headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        // Earlier releases and other registries accept any type.
-        let media_type =
-            Some(manifest.media_type.as_str()).filter(|media_type| is_manifest_type(media_type));
-        add(headers, CONTENT_TYPE, media_type.unwrap_or("application/json"));
-        add(headers, CONTENT_DIGEST, digest.as_str());
-        Ok(response)
+        Ok(manifest_response(bytes, &manifest.media_type, digest.as_str()))
     }
 
     pub(super) async fn put_manifest(

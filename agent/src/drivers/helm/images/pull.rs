@@ -16,12 +16,10 @@ use crate::drivers::helm::{HelmDriver, Notes, VALUES, disk, manifest, one_line, 
 
 /// Longest wait for the mirror before a version is installed. Its layers are on the node already.
 const TAGS_MAX: Duration = Duration::from_secs(20);
-/// Longest time for which a return lets the node take deleted layers from the mirror.
-const LAYERS_MAX: Duration = Duration::from_secs(600);
 const NO_MIRROR: &str = "the pods pull from their registries, because the agent has no mirror: see docs/charts.md#set-up-the-mirror";
 
 /// The name under which only the mirror has an image.
-fn mirrored_name(image: &PodImage) -> Option<String> {
+pub(super) fn mirrored_name(image: &PodImage) -> Option<String> {
     Some(format!("{}@{}", without_tag(&image.name), image.mirrored.as_ref()?))
 }
 
@@ -119,6 +117,7 @@ impl HelmDriver {
             let outcomes = pods.pull(&due, Outcome::has_failed).await?;
             let is_cut_short = outcomes.iter().any(Outcome::has_failed);
             for (wish, outcome) in std::mem::take(&mut due).into_iter().zip(outcomes) {
+                let outcome = Box::pin(pods.unmask(&wish, outcome)).await?;
                 let (image, why) = (&wish.image, outcome.error().unwrap_or_default());
                 let excuse = match &outcome {
                     Outcome::Pulled => {
@@ -273,24 +272,8 @@ impl HelmDriver {
             // The images of the pods show whether it has worked.
             drop(timeout(TAGS_MAX, pull).await);
         }
-        if is_return && notes.images.pull.bypass.is_none() {
-            self.restore_layers(wanted).await;
-        }
         notes.images.tagged = spec.pod_images.iter().map(|image| image.name.clone()).collect();
         if notes.images == before { Ok(()) } else { self.keep_notes(wanted.job, notes) }
-    }
-
-    /// A pod that names a digest finds its layers only on the node, which may have deleted them. Nothing waits for this,
-    /// because Kubernetes repeats the pod's own pull.
-    async fn restore_layers(&self, wanted: &Installation<'_>) {
-        let names = wanted.spec.pod_images.iter().filter_map(mirrored_name);
-        let due =
-            Vec::from_iter(names.map(|name| Wish::anywhere(&name, &wanted.release.namespace)));
-        if !due.is_empty()
-            && let Ok(mut pods) = PullPods::open(&self.kubernetes, &wanted.release).await
-        {
-            tokio::spawn(async move { timeout(LAYERS_MAX, pods.pull(&due, |_| false)).await });
-        }
     }
 }
 

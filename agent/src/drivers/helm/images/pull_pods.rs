@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use artifact::chart::pods::{NO_STATUS, PROBE_TAG};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep};
@@ -12,7 +13,7 @@ use crate::driver::{Cause, DriverError};
 use crate::drivers::helm::workloads::{containers_of, identity, reason_of, text};
 use crate::drivers::helm::{Kubernetes, release::HelmRelease};
 
-const LABEL: &str = "muster/pulls-for";
+pub(super) const LABEL: &str = "muster/pulls-for";
 /// The shortest and the longest time between two looks.
 const PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(5)];
 /// A pod that has not begun to pull after this time never will.
@@ -31,6 +32,9 @@ const MISSING: [&str; 9] = [
 ];
 /// Parts of the errors of a broken transfer. They also quote the "not found" of a mirror that was asked first.
 const BROKEN: [&str; 2] = ["failed to copy", "httpReadSeeker"];
+/// Parts of the errors of a probe that has reached a registry, but without the node's settings for it.
+const UNTRUSTED: [&str; 4] =
+    ["x509:", "400 Bad Request", "HTTP response to HTTPS client", "remote error: tls:"];
 
 /// The end of a pull, with the words of Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +58,11 @@ impl Outcome {
             Self::Pulled => None,
             Self::Missing(why) | Self::Broken(why) | Self::Refused(why) => Some(why),
         }
+    }
+
+    /// Whether the error is that of the agent's mirror, which stands for both an outage and a refused login.
+    fn is_masked(&self) -> bool {
+        matches!(self, Self::Broken(why) if why.contains(NO_STATUS))
     }
 
     /// `None` while the pull goes on.
@@ -138,6 +147,40 @@ impl PullPods {
             }
         }
         Ok(outcomes)
+    }
+
+    pub(super) async fn pull_one(&mut self, wish: &Wish) -> Result<Outcome, DriverError> {
+        let mut outcomes = self.pull(std::slice::from_ref(wish), |_| false).await?;
+        Ok(outcomes.pop().unwrap_or(Outcome::Pulled))
+    }
+
+    /// Replaces the error of the mirror by that of the registry.
+    pub(super) async fn unmask(
+        &mut self,
+        wish: &Wish,
+        outcome: Outcome,
+    ) -> Result<Outcome, DriverError> {
+        if !outcome.is_masked() {
+            return Ok(outcome);
+        }
+        let image = format!("{}:{PROBE_TAG}", model::without_tag(&wish.image));
+        let probe = self.pull_one(&Wish { image, ..wish.clone() }).await?;
+        let why = probe.error().unwrap_or_default();
+        // The words before it are about the probe.
+        let cause = why.rsplit_once(&format!("{PROBE_TAG}\": ")).map_or(why, |(_, cause)| cause);
+        let refusal = match &probe {
+            Outcome::Broken(_) if UNTRUSTED.iter().any(|words| why.contains(words)) => {
+                Some("its registry denies access, or the node does not trust it".to_owned())
+            }
+            Outcome::Broken(_) => {
+                return Ok(Outcome::Broken(format!("its registry does not answer: {cause}")));
+            }
+            Outcome::Missing(_) if !why.contains("not found") => Some(cause.to_owned()),
+            _ => None,
+        };
+        // The registry may have come back just before the probe.
+        let again = self.pull_one(wish).await?;
+        Ok(refusal.filter(|_| again.is_masked()).map_or(again, Outcome::Missing))
     }
 
     /// The new pod, or the reason why the cluster has refused it.

@@ -1,5 +1,7 @@
 //! The images of pods, and the way to those pods.
 
+use artifact::chart::pods::NO_STATUS;
+
 use super::*;
 use crate::driver::PodImage;
 use crate::driver::pods::Pods;
@@ -45,7 +47,14 @@ async fn update_fails_only_for_an_image_that_was_really_tried() {
     cluster.pull(&new, json!({ "imageID": "any" })).await.unwrap();
     let pod = fs::read_to_string(cluster.folder.path().join("pod")).unwrap();
     assert!(["web:2", "IfNotPresent", "ssd"].iter().all(|word| pod.contains(word)), "{pod}");
-    for (message, is_transient) in [("web:2: not found", false), ("no route to host", true)] {
+    // All pods fail alike, so the last two also give the error of the probe.
+    let (away, denied) = (format!("{NO_STATUS} i/o timeout"), format!("{NO_STATUS} x509: unknown"));
+    for (message, is_transient) in [
+        ("web:2: not found", false),
+        ("no route to host", true),
+        (away.as_str(), true),
+        (denied.as_str(), false),
+    ] {
         let error = cluster.pull(&new, failed(message)).await.unwrap_err();
         assert_eq!((error.cause(), error.is_transient()), (Cause::Image, is_transient));
     }
@@ -61,6 +70,31 @@ async fn update_fails_only_for_an_image_that_was_really_tried() {
         log.await.unwrap().bytes,
         b"warning: web:2 was not pulled ahead: kubectl: exceeded quota\n"
     );
+}
+
+#[tokio::test]
+async fn deleted_image_returns_for_a_pod_that_names_its_digest() {
+    let cluster = Cluster::running().await;
+    let (name, mirrored) = ("web:1@sha256:own".to_owned(), Some("sha256:plain".to_owned()));
+    let served = [PodImage { name, digests: Vec::new(), mirrored }];
+    let pulled = json!({ "status": { "containerStatuses": [{ "imageID": "any" }] } });
+    cluster.set("pulling", &object("Pod", "pull", pulled).to_string());
+    for (image, state, pulls) in [
+        ("web@sha256:own", json!({ "waiting": { "reason": "ImagePullBackOff" } }), 2),
+        ("web@sha256:own", json!({ "running": {} }), 0),
+        ("web@sha256:other", json!({ "waiting": { "reason": "ErrImagePull" } }), 0),
+    ] {
+        let containers = json!([{ "name": "init", "image": image }]);
+        let spec = json!({ "nodeName": "edge", "hostNetwork": true, "initContainers": containers });
+        let status = json!({ "initContainerStatuses": [{ "name": "init", "state": state }] });
+        let pod = object("Pod", "web", json!({ "spec": spec, "status": status }));
+        cluster.set_objects("workloads", &[pod]);
+        restore_images(&cluster.driver.kubernetes, &served).await.unwrap();
+        let calls = cluster.changes();
+        assert_eq!(calls.iter().filter(|call| call.starts_with("kubectl create")).count(), pulls);
+    }
+    let last = fs::read_to_string(cluster.folder.path().join("pod")).unwrap();
+    assert!(["web@sha256:own", "hostNetwork", "edge"].iter().all(|word| last.contains(word)));
 }
 
 #[tokio::test]
