@@ -3,13 +3,14 @@
 //! A command is judged twice: by what it asks for, so that no rejection tells of hidden resources, and by the rows that
 //! it changes on a fork. Both are allow-lists. `needs` compares what two specs get, and `repositories` is about images.
 
+mod charts;
 mod needs;
 mod repositories;
 
 use crate::{
     COMPOSE_ANNOTATION, Caller, Class, Command, Deployment, DeploymentSpec, Draft,
-    InfrastructureCommand, Maintenance, Meta, NOW_ANNOTATION, Name, Object, ObjectKind, ObjectSpec,
-    ROLLBACK_ANNOTATION, Rejection, Role, RoleLimits, Row, RowChange, State, Strategy, Timestamp,
+    InfrastructureCommand, Meta, NOW_ANNOTATION, Name, Object, ObjectKind, ObjectSpec,
+    ROLLBACK_ANNOTATION, Rejection, Role, RoleLimits, Row, RowChange, State, Strategy,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,16 +86,16 @@ impl<'a> Deployer<'a> {
             })
     }
 
-    /// Judges what a command asks for. Only a rollback, which comes with its time, may be urgent.
-    pub fn check_command(&self, command: &Command, rollback: Option<Timestamp>) -> CheckResult {
+    /// Judges what a command asks for. None may be urgent, not even a rollback.
+    pub fn check_command(&self, command: &Command, is_rollback: bool) -> CheckResult {
         let own = |name: &Name| self.deployment(name.as_str()).map(drop);
         match command {
             Command::Batch(all) | Command::BatchSince { commands: all, .. } => {
-                all.iter().try_for_each(|member| self.check_command(member, rollback))
+                all.iter().try_for_each(|member| self.check_command(member, is_rollback))
             }
             Command::ApplyDeployment { draft, spec, .. } => {
                 let row = self.deployment(draft.name.as_str())?;
-                self.check_draft(row, (draft, spec), rollback)?;
+                Self::check_draft(row, draft, is_rollback)?;
                 self.check_spec(&row.spec, spec)?;
                 self.check_needs(row, spec)?;
                 self.check_images(row, spec)
@@ -121,36 +122,15 @@ impl<'a> Deployer<'a> {
         require(!now, "now", "override freezes and maintenance windows")
     }
 
-    fn check_draft(
-        &self,
-        row: &Deployment,
-        (draft, spec): (&Draft, &DeploymentSpec),
-        rollback: Option<Timestamp>,
-    ) -> CheckResult {
-        let Draft { name, labels, annotations, if_revision } = draft;
+    fn check_draft(row: &Deployment, draft: &Draft, is_rollback: bool) -> CheckResult {
+        let Draft { name: _, labels, annotations, if_revision } = draft;
         // With this guard the log rejects the command if somebody changes the judged row first.
         require(if_revision.is_some(), "if_revision", "change a deployment without a revision")?;
         require(*labels == row.meta.labels, "metadata.labels", "change labels")?;
-        let is_urgent = annotations.contains_key(NOW_ANNOTATION);
-        let Some(now) = rollback else {
-            return Self::check_not_urgent(
-                is_urgent || annotations.contains_key(ROLLBACK_ANNOTATION),
-            );
-        };
-        let windows = Maintenance::new(self.state, self.tenant, now);
-        let is_frozen = |cluster: &Name| {
-            let found = self.state.cluster(self.tenant, cluster);
-            found.is_some_and(|own| own.spec.members.iter().any(|host| windows.is_frozen(host)))
-        };
-        let mut parts = self.state.deployment_clusters_of(self.tenant, name);
-        let overrides_freeze = is_urgent
-            && parts.any(|((.., cluster), part)| {
-                part.targeted
-                    && row.pins.of(cluster).is_none()
-                    && is_frozen(cluster)
-                    && !row.spec_at(row.revision_on(part)).1.runs_like(spec)
-            });
-        require(!overrides_freeze, "generation", "roll back a cluster during a freeze")
+        Self::check_not_urgent(
+            annotations.contains_key(NOW_ANNOTATION)
+                || !is_rollback && annotations.contains_key(ROLLBACK_ANNOTATION),
+        )
     }
 
     /// The fields that only an operator changes. Each field is named, so that a new one has to choose its side.

@@ -1,18 +1,30 @@
 //! The secrets and permissions that the workloads of a spec get. A deployer may keep them, but adds none.
 
-use super::{CheckResult, Deployer, owner_of};
+use super::{CheckResult, Deployer, charts, owner_of};
 use crate::{
-    Application, ChartSpec, ContainerOptions, Deployment, DeploymentSpec, DriverKind, Name,
-    Network, ObjectKind, Package, Process, Targets, Value, ValuePart, Volume, Workload,
+    Application, ContainerOptions, Deployment, DeploymentSpec, DriverKind, Name, Network,
+    ObjectKind, Package, Process, Targets, Value, ValuePart, Volume, Workload,
     catalog::sidecar::override_of,
     deployment::{settings::ProfileSelection, workload::workload},
     limits::CLUSTER_OVERRIDES_MAX,
-    named_secrets, stand_ins,
+    named_secrets, stand_ins, without_tag,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Each need, as its field and its text for people, with the position of an application that has it.
-type Needs = BTreeMap<(&'static str, String), usize>;
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Need {
+    /// Tells needs with one text apart, and is never shown.
+    detail: String,
+    field: &'static str,
+    /// Its text for people.
+    text: String,
+}
+
+/// Each need, with the position of an application that has it.
+type Needs = BTreeMap<Need, usize>;
+
+const OTHER_CHART: &str =
+    "another chart, other resources, or other values than the tag or digest of an image";
 
 impl Deployer<'_> {
     /// The specs whose needs a deployment may have: the last one of somebody else, and the deployer's own since then.
@@ -64,9 +76,9 @@ impl Deployer<'_> {
                     further.retain(|need, _| !had.contains_key(need));
                 }
             }
-            if let Some(((field, need), position)) = further.pop_first() {
+            if let Some((Need { field, text, .. }, position)) = further.pop_first() {
                 let field = format!("spec.applications[{position}].{field}");
-                return Err(Self::refusal(&field, &format!("give {} {need}", row.meta.name)));
+                return Err(Self::refusal(&field, &format!("give {} {text}", row.meta.name)));
             }
         }
         Ok(())
@@ -78,17 +90,13 @@ impl Deployer<'_> {
         let users = self.deployments(true).filter(|row| row.spec.package == package.meta.name);
         // `None` is the least, so one deployment without a further need is enough.
         let further = users.map(|row| self.further_need(row, package)).min().flatten();
-        let Some(((field, need), position)) = further else { return Ok(()) };
+        let Some((Need { field, text, .. }, position)) = further else { return Ok(()) };
         let field = format!("spec.applications[{position}].{field}");
-        Err(Self::refusal(&field, &format!("add {need} to a package that another deployment uses")))
+        Err(Self::refusal(&field, &format!("add {text} to a package that another deployment uses")))
     }
 
     /// A need of a version that the granted ones lack in the same profile. Overrides could hide it, so they are left out.
-    fn further_need(
-        &self,
-        row: &Deployment,
-        package: &Package,
-    ) -> Option<((&'static str, String), usize)> {
+    fn further_need(&self, row: &Deployment, package: &Package) -> Option<(Need, usize)> {
         let granted = self.granted_specs(row);
         let named = package.catalog.profiles.iter().map(|own| Some(own.name.clone()));
         named.chain([None]).find_map(|profile| {
@@ -135,8 +143,12 @@ impl Deployer<'_> {
                 own.env.extend(change.env.clone());
                 change.process.apply(own.driver, &mut own.process);
             }
-            let mut add = |field: &'static str, need: String| {
-                needs.entry((field, need)).or_insert(position);
+            if own.driver == DriverKind::Helm {
+                let detail = format!("{name} {}", charts::fixed_part(&own));
+                needs.insert(Need { detail, field: "chart", text: OTHER_CHART.into() }, position);
+            }
+            let mut add = |field: &'static str, text: String| {
+                needs.entry(Need { detail: String::new(), field, text }).or_insert(position);
             };
             for requirement in choice.profile.iter().flat_map(|profile| &profile.requires) {
                 add("requires", format!("the required package {requirement}"));
@@ -144,6 +156,12 @@ impl Deployer<'_> {
             of_application(application, &own, &mut add);
             of_process((&row.meta.name, name), &own, &mut add);
             self.of_values(row, &own, &mut add);
+            for (image, digest) in own.process.chart.pod_images() {
+                add("images", format!("the images of {}", without_tag(image)));
+                if !self.is_named_truly(image, digest) {
+                    add("images", format!("{digest} of another repository as {image}"));
+                }
+            }
         }
         needs
     }
@@ -235,8 +253,9 @@ fn of_process(
         devices,
         network,
         address,
-        chart,
         container,
+        // `charts::fixed_part` compares it.
+        chart: _,
         command: _,
         args: _,
         user: _,
@@ -274,7 +293,6 @@ fn of_process(
         let (release, namespace) =
             own.process.release_of(deployment.as_str(), application.as_str());
         add("namespace", format!("the release {release} in namespace {namespace}"));
-        of_chart(chart, add);
     }
 }
 
@@ -350,23 +368,5 @@ fn of_network(application: &Name, network: &Network, add: &mut impl FnMut(&'stat
         for name in aliases.iter().map(String::as_str).chain([application.as_str()]) {
             add("network", format!("the name {name} in the shared network {shared}"));
         }
-    }
-}
-
-fn of_chart(chart: &ChartSpec, add: &mut impl FnMut(&'static str, String)) {
-    let ChartSpec {
-        namespace_labels,
-        namespace_annotations,
-        values: _,
-        set: _,
-        secrets: _,
-        release: _,
-        timeout_ms: _,
-        ignored_resources: _,
-        skip_crds: _,
-        images: _,
-    } = chart;
-    for (key, value) in namespace_labels.iter().chain(namespace_annotations) {
-        add("namespace", format!("{key}={value} on its namespace"));
     }
 }

@@ -5,8 +5,8 @@
 
 use super::{CheckResult, Deployer, require};
 use crate::{
-    ContentDigest, ContentName, Deployment, DeploymentSpec, Digest, ObjectKind, ObjectSpec,
-    Package, Repository,
+    ContentDigest, ContentName, Deployment, DeploymentSpec, Digest, DriverKind, ObjectKind,
+    ObjectSpec, Package, Repository,
 };
 use std::collections::BTreeSet;
 
@@ -161,10 +161,26 @@ impl Deployer<'_> {
         require(is_open, "image", "use an image from a repository that its deployments do not have")
     }
 
-    /// Whether it may download a part of an image.
+    /// Whether one of its deployments has an image of a repository.
+    pub fn has_image_of(&self, repository: &Repository) -> bool {
+        self.own_images().into_iter().any(|image| self.holds(repository, image))
+    }
+
+    /// Whether it may download a part of an image. It renders its own charts to find their images.
     pub fn may_download(&self, digest: Digest) -> bool {
         let is_open = |own: &Repository| own.as_str() != SHIPPED && self.check_source(own).is_ok();
+        let packages =
+            self.deployments(true).filter_map(|row| self.state.package_of(self.tenant, &row.spec));
+        let mut charts = packages
+            .flat_map(|package| &package.applications)
+            .filter(|application| application.driver == DriverKind::Helm)
+            .filter_map(|chart| {
+                self.state.images.get(&(self.tenant.clone(), chart.running_image()?))
+            });
         self.is_bound() && self.holders(digest).iter().any(is_open)
+            || charts.any(|chart| {
+                chart.digest == digest || chart.parts.blobs.iter().any(|blob| blob.digest == digest)
+            })
     }
 
     /// Content in no repository has been uploaded by its digest, which only those know who have it.

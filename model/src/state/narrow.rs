@@ -227,6 +227,14 @@ impl Narrowing<'_> {
         changed!(backups, key => &key.tenant, [Key::Backup(key.clone())]);
         let host = |name: &Name| Key::Host(self.tenant.clone(), name.clone());
         changed!(volumes, key => &key.tenant, [Key::Volume(key.clone()), host(&key.host)]);
+        // The texts of a cluster's jobs are masked by the volumes on its former hosts.
+        for (key, _) in whole.volumes.differences(&earlier.volumes) {
+            if key.tenant == *self.tenant
+                && whole.cluster_of(self.tenant, &key.host) != Some(&key.cluster)
+            {
+                clusters.insert(&key.cluster);
+            }
+        }
         for (key, job) in whole.jobs.differences(&earlier.jobs) {
             if key.tenant == *self.tenant {
                 keys.insert(Key::Job(key.clone()));

@@ -27,7 +27,12 @@ impl Artifacts {
         // The search for a chart's version lists the tags of its repository.
         let place = name.strip_prefix("oci://").or(name.strip_prefix("helm://")).unwrap_or(name);
         let parts = place.rsplit_once(':').filter(|(_, version)| !version.contains('/'));
-        if let Ok(reference) = Reference::read(parts.map_or(place, |(chart, _)| chart)) {
+        let chart = parts.map_or(place, |(chart, _)| chart);
+        let registry = chart.rsplit_once('/').filter(|_| name.starts_with("helm://"));
+        if registry.is_none_or(|(registry, _)| self.helm_registry(tenant, registry).is_none())
+            && let Ok(reference) = Reference::read(chart)
+        {
+            self.check_short_name(by, &reference)?;
             self.check_repositories(by, &self.pushed(tenant, &reference))?;
         }
         match self.locate(tenant, name).await? {
@@ -35,11 +40,33 @@ impl Artifacts {
                 let copy = Repository::new(&chart.repository_of_copy()).ok();
                 self.check_repositories(by, copy.as_slice())
             }
-            ImageLocation::Image(reference) => match &self.pushed(tenant, &reference)[..] {
-                [] => self.check_copy(by, &reference),
-                pushed => self.check_repositories(by, pushed),
-            },
+            ImageLocation::Image(reference) => {
+                self.check_short_name(by, &reference)?;
+                match &self.pushed(tenant, &reference)[..] {
+                    [] => self.check_copy(by, &reference),
+                    pushed => self.check_repositories(by, pushed),
+                }
+            }
         }
+    }
+
+    /// Rejects a name that could mean a repository of others, whether or not that exists: the answer would tell.
+    /// It may mean another registry only if the deployer has an image from there already.
+    fn check_short_name(&self, by: (&Name, &Caller), name: &Reference) -> Result<(), Status> {
+        let meant = self.own_repositories(by.0, name);
+        let place = self.registries(|state| UpstreamLocation::of(state, by.0, name));
+        let (state, _) = self.context().fork();
+        let Some(deployer) = self.context().deployer(&state, by.0, by.1) else { return Ok(()) };
+        if meant.is_empty()
+            || meant.iter().any(|repository| deployer.check_source(repository).is_ok())
+            || copied_to(&place).is_some_and(|copy| deployer.has_image_of(&copy))
+        {
+            return Ok(());
+        }
+        let change = "use an image from a repository that its deployments do not have";
+        let mut refusal = Deployer::refusal("image", change);
+        refusal.remedy.push_str("; for an image of Docker Hub, begin the name with docker.io/");
+        Err(rejected(refusal))
     }
 
     /// The repositories of the tenant that a name means. With the address of this registry, a missing one counts too.

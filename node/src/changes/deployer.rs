@@ -7,7 +7,7 @@ use super::{
 use api::v1::{self, RemovalKind};
 use consensus::Ledger;
 use manifest::Kind;
-use model::{Caller, Command, Deployer, Name, Rejection, RowChange, State, Timestamp};
+use model::{Caller, Command, Deployer, Name, Rejection, RowChange, State};
 use node_core::{
     NodeContext,
     access::AuthorizedCall,
@@ -16,18 +16,17 @@ use node_core::{
 };
 use tonic::Status;
 
-/// Applies a deployer's command to a fork, and judges it. After a refusal the fork is as it was. `rollback` is the time,
-/// if the command is one.
+/// Applies a deployer's command to a fork, and judges it. After a refusal the fork is as it was.
 pub(super) fn try_on(
     context: &NodeContext,
     fork: &mut State,
     (caller, command): (&Caller, &Command),
-    (time, rollback): (&ValidationTime, Option<Timestamp>),
+    (time, is_rollback): (&ValidationTime, bool),
 ) -> Result<Vec<RowChange>, Rejection> {
     let tenant = command.members().first().and_then(tenant_of);
     let tenant = tenant.ok_or_else(|| Deployer::refusal("kind", "make this kind of change"))?;
     let deployer = context.deployer(fork, tenant, caller);
-    deployer.iter().try_for_each(|own| own.check_command(command, rollback))?;
+    deployer.iter().try_for_each(|own| own.check_command(command, is_rollback))?;
     let mut after = State::clone(fork);
     let (outcome, rows) = context.try_on(&mut after, caller.clone(), command, time);
     outcome.result?;
@@ -97,7 +96,33 @@ pub(super) fn hide_others(response: &mut v1::ApplyResponse) {
     response.required.clear();
 }
 
+/// Lets a command wait for windows and freezes.
+fn remove_urgency(command: &mut Command) {
+    match command {
+        Command::ApplyDeployment { draft, .. } => {
+            draft.annotations.remove(model::NOW_ANNOTATION);
+        }
+        Command::Batch(all) | Command::BatchSince { commands: all, .. } => {
+            all.iter_mut().for_each(remove_urgency);
+        }
+        _ => {}
+    }
+}
+
 impl ChangeApplier {
+    /// The command of a rollback. A deployer's waits like an update, or two updates and a rollback would evade any window.
+    pub(crate) fn rollback_command(
+        &self,
+        call: &AuthorizedCall<v1::RollbackDeploymentRequest>,
+        state: &State,
+    ) -> Result<Command, Rejection> {
+        let mut command = node_fleet::rollback::command(state, &call.request)?;
+        if self.is_limited(call) {
+            remove_urgency(&mut command);
+        }
+        Ok(command)
+    }
+
     /// Rejects a deployer's request for a deployment that is not its own, before an error could tell of that.
     pub(crate) async fn check_deployment<T>(
         &self,
@@ -132,13 +157,13 @@ impl ChangeApplier {
     ) -> Result<(), Status> {
         let (Ok(command), true) = (command, self.is_limited(call)) else { return Ok(()) };
         self.context.linearize(call.deadline).await?;
-        let (mut fork, now) = self.context.fork();
+        let (mut fork, _) = self.context.fork();
         let id = call.request_id(&self.context, request_id)?;
         let is_repeated = id.is_some_and(|id| fork.answer_to(&id).is_some());
         let (caller, command) = (call.caller.clone(), command.clone());
         // Only a rollback applies a deployment without a plan.
         let trial = move |changes: &Self| {
-            let how = (&ValidationTime::default(), Some(now));
+            let how = (&ValidationTime::default(), true);
             match try_on(&changes.context, &mut fork, (&caller, &command), how) {
                 // The state has the effect of the first try, whose answer the log repeats.
                 Err(rejection)

@@ -170,7 +170,7 @@ impl DryRun {
     fn try_out(&mut self, command: &Command) -> Result<(), Rejection> {
         let Self { context, after, caller, time, .. } = self;
         let rows = if self.is_limited {
-            deployer::try_on(context, after, (&*caller, command), (&*time, None))?
+            deployer::try_on(context, after, (&*caller, command), (&*time, false))?
         } else {
             let (outcome, rows) = context.try_on(after, caller.clone(), command, time);
             outcome.result.map(|_| rows)?

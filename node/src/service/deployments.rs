@@ -203,7 +203,7 @@ impl Service for Deployments {
             &call.request;
         self.1.check_deployment(&call, resource.rsplit('/').next().unwrap_or_default()).await?;
         let (before, _) = self.0.context.fork();
-        let (command, mut after) = (rollback::command(&before, &call.request), before.clone());
+        let (command, mut after) = (self.1.rollback_command(&call, &before), before.clone());
         // The first try of this request may have left no generation to return to.
         if command.is_err()
             && !validate_only

@@ -15,6 +15,15 @@ fn hide_blockers(meta: &mut Meta, status: &mut Status) {
     }
 }
 
+fn without_name(text: &str, name: &str) -> String {
+    let is_gap = |c: char| !c.is_ascii_alphanumeric() && c != '-';
+    let masked = text.split_inclusive(is_gap).map(|word| {
+        let is_name = word.trim_end_matches(is_gap) == name;
+        if is_name { word.replace(name, "(hidden)") } else { word.to_owned() }
+    });
+    masked.collect()
+}
+
 impl<'a> Narrowing<'a> {
     /// Whether a cluster is permitted as a whole, or has a permitted deployment.
     pub(super) fn shows(self, cluster: &Cluster) -> bool {
@@ -48,6 +57,15 @@ impl<'a> Narrowing<'a> {
     fn shows_on(self, deployment: &Name, cluster: &Name, host: &Name) -> bool {
         self.place(deployment, cluster).is_some_and(|row| row.spec.members.contains(host))
             || self.shows_former_hosts(deployment, cluster)
+    }
+
+    /// Masks the hosts that have left a cluster. A status names one for as long as a job waits for its data.
+    fn hide_former_hosts(self, deployment: &Name, cluster: &Name, text: &mut String) {
+        for (key, _) in self.whole.volumes_in(self.tenant, deployment, cluster) {
+            if text.contains(key.host.as_str()) && !self.shows_on(deployment, cluster, &key.host) {
+                *text = without_name(text, key.host.as_str());
+            }
+        }
     }
 
     fn shows_task(self, key: &TaskKey) -> bool {
@@ -86,7 +104,12 @@ impl<'a> Narrowing<'a> {
                 self.place(deployment, cluster)?;
                 match row {
                     Row::DeploymentCluster(part) if !self.limits.permits_deployment(deployment) => {
-                        Some(Row::DeploymentCluster(Arc::new(without_waves(&part))))
+                        let mut part = without_waves(&part);
+                        let Status { text, last_error, .. } = &mut part.status;
+                        for text in last_error.iter_mut().chain([text]) {
+                            self.hide_former_hosts(deployment, cluster, text);
+                        }
+                        Some(Row::DeploymentCluster(Arc::new(part)))
                     }
                     row => Some(row),
                 }
@@ -163,6 +186,11 @@ impl<'a> Narrowing<'a> {
         let mut job = job.clone();
         job.placements.retain(|copy| shows(&copy.host));
         job.data_on = job.data_on.take().filter(shows);
+        job.last_exec.take_if(|exec| !shows(&exec.host));
+        let held = job.held.iter_mut().map(|held| &mut held.text);
+        for text in job.trouble.iter_mut().map(|trouble| &mut trouble.text).chain(held) {
+            self.hide_former_hosts(&key.deployment, &key.cluster, text);
+        }
         Some(job)
     }
 
@@ -229,5 +257,14 @@ fn without_waves(part: &DeploymentCluster) -> DeploymentCluster {
         kept_labels: part.kept_labels.clone(),
         label_note: part.label_note.clone(),
         slow: part.slow,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_whole_name_of_a_former_host_is_masked() {
+        let text = super::without_name("host h1 has its data, not h1-b: `muster drain h1`", "h1");
+        assert_eq!(text, "host (hidden) has its data, not h1-b: `muster drain (hidden)`");
     }
 }

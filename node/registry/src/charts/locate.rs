@@ -166,7 +166,7 @@ impl Artifacts {
         }
     }
 
-    fn helm_registry(&self, tenant: &Name, name: &str) -> Option<Registry> {
+    pub(crate) fn helm_registry(&self, tenant: &Name, name: &str) -> Option<Registry> {
         self.registry_named(tenant, name).filter(|registry| registry.kind == RegistryType::Helm)
     }
 

@@ -226,15 +226,75 @@ async fn deployer_updates_its_deployments_and_gains_nothing() {
 }
 
 #[tokio::test]
-async fn rollback_of_a_deployer_does_not_override_a_freeze() {
+async fn rollback_of_a_deployer_waits_for_windows_and_freezes() {
     let node = Box::pin(fleet()).await;
     let freeze = "kind: Window, metadata: {name: sale}, spec: {freeze: true, start: 1970-01-02, end: 2101-12-28}";
     ask(&node, "ann", Ask::Apply(freeze)).await.unwrap();
     for update in [with("args: [one]"), with("args: [two]")] {
         ask(&node, "ci", update).await.unwrap();
     }
-    let error = ClientError::from(ask(&node, "ci", rollback(TILL, 3)).await.unwrap_err());
-    assert_eq!(error.message, "the role deployer cannot roll back a cluster during a freeze");
+    for (caller, generation, is_urgent) in [("ci", 3, false), ("ann", 4, true)] {
+        ask(&node, caller, rollback(TILL, generation)).await.unwrap();
+        let row = state(&node).deployment(&name("acme"), &name("till")).unwrap().clone();
+        assert_eq!(*row.rollout.as_ref().unwrap().now, is_urgent, "{caller}");
+    }
+}
+
+#[tokio::test]
+async fn deployer_of_a_chart_changes_only_its_images() {
+    let node = Box::pin(fleet()).await;
+    for (number, origin) in [(3, ""), (4, ""), (5, "library"), (6, "library"), (7, "stranger")] {
+        let mut command = image("acme", digest(number));
+        if let Command::RegisterImage { application, parts, .. } = &mut command {
+            application.driver = if number < 5 { DriverKind::Helm } else { DriverKind::Container };
+            parts.names.extend((number >= 5).then(|| format!("docker.io/{origin}/web")));
+        }
+        node.decide(command).await;
+    }
+    let granted = format!(
+        "image: '{}', values: {{rbac: false}}, set: {{job.tag: a, mode: a}}, images: ['web:1@{}']",
+        digest(3),
+        digest(5)
+    );
+    let apply = async |caller: &str, fields: &str| {
+        let version = format!("version: v{}", state(&node).globals.revision.0);
+        let package = format!(
+            "kind: Package, metadata: {{name: new}}, spec: {{{version}, applications: \
+             [{{name: web, version: '1', driver: helm, numPartitions: 1, {fields}}}]}}"
+        );
+        let deployment = format!(
+            "kind: Deployment, metadata: {{name: new}}, \
+             spec: {{package: new, {version}, targets: {{clusters: [north]}}}}"
+        );
+        let mut client = ApplyClient::new(node.client(Some(operator(caller))));
+        let both = request(ApplyMode::Merge, &[&package, &deployment]);
+        let both = v1::ApplyManifestsRequest { allow_removal: (1..=7).collect(), ..both };
+        Box::pin(client.apply_manifests(both)).await.err().map(ClientError::from)
+    };
+    let error = apply("ann", &granted).await;
+    assert!(error.is_none(), "{error:?}");
+    let [chart, other, old, new, foreign] = [3, 4, 5, 6, 7].map(|at| digest(at).to_string());
+    for (from, to, refusal) in [
+        (chart.as_str(), other.as_str(), "another chart"),
+        ("rbac: false", "rbac: true", "other values"),
+        ("mode: a", "mode: b", "other values"),
+        (", mode: a", "", "other values"),
+        ("mode: a", "mode: a, rbac.tag: a", "other values"),
+        ("mode: a", r#"mode: a, image.tag: "2\nhostPID: true""#, "other values"),
+        ("set:", "env: {rbac: 'true'}, set:", "other values"),
+        ("web:1", "dns:1", "dns"),
+        (old.as_str(), foreign.as_str(), "of another repository"),
+        ("job.tag: a", "job.tag: b, image.tag: 2", ""),
+        (old.as_str(), new.as_str(), ""),
+    ] {
+        match apply("ci", &granted.replace(from, to)).await {
+            Some(error) => assert!(
+                !refusal.is_empty() && error.reason == "ROLE" && error.message.contains(refusal),
+                "{to}: {error:?}"
+            ),
+            None => assert_eq!(refusal, "", "{to}"),
+        }
+    }
 }
 
 #[tokio::test]

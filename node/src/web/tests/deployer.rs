@@ -67,7 +67,7 @@ async fn deployer_has_only_the_repositories_of_its_deployments() {
     let shipped = pipeline.push_blob("acme/volume-content", b"file").await;
     assert_eq!(pipeline.get(&format!("/v2/acme/volume-content/blobs/{shipped}")).await.status, 404);
 
-    for image in ["shop-pay:1", "shop-pay:2", digests[3].as_str()] {
+    for image in ["shop-pay:1", "shop-pay:2", "missing:1", digests[3].as_str()] {
         assert_eq!(deploy(&node, "pipeline", "shop", image).await, tonic::Code::PermissionDenied);
     }
     assert_eq!(deploy(&node, "pipeline", "shop", "web:4").await, tonic::Code::Ok);
