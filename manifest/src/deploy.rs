@@ -10,17 +10,21 @@ mod no_effect;
 mod overrides;
 mod package;
 pub mod passwords;
+mod planned;
 mod profile;
 mod report;
 mod sources;
 mod stopped;
+mod values;
 
-pub use chart::{make_typed, planned_chart};
+pub use chart::make_typed;
 pub(crate) use containers::completed;
 pub(crate) use package::GENERATED;
+pub use planned::{planned_chart, retagged_images};
 pub use profile::check_not_a_package;
 pub(crate) use profile::with_profile_limits;
 pub use report::{counted, listed, loss, report};
+pub use values::values_go_to_package;
 
 use crate::{Change, Kind, Present, Target};
 use api::{
@@ -119,15 +123,17 @@ pub fn check(request: &v1::DeployRequest) -> Result<(), Rejection> {
         Some(v1::deploy_request::Source::KeepVersion(_)) => Some(&request.name),
         _ => None,
     };
-    let mut fixed = settings.clone();
+    let mut fixed = values::other_settings(settings.clone());
+    let is_fixed = |field: &String| is_setting(field) && !values::is_setting(field);
     if matches!(request.source, Some(v1::deploy_request::Source::KeepVersion(_))) {
         (fixed.network, fixed.user) = (String::new(), None);
     }
     if let Some(package) = package
-        && (fixed != v1::ApplicationSettings::default() || request.unset.iter().any(is_setting))
+        && (fixed != v1::ApplicationSettings::default() || request.unset.iter().any(is_fixed))
     {
         let message = format!("the settings of the applications of {package} are fixed");
-        let remedy = "set variables and values of charts with --env, or apply another version of the package: docs/manifests.md";
+        let remedy =
+            "set variables with --env, or apply another version of the package: docs/manifests.md";
         return Err(invalid("settings", message, remedy));
     }
     chart::check(&settings)
@@ -155,20 +161,12 @@ pub fn deploy(
     let mut spec = draft.spec.take().unwrap_or_default();
     let mut changes = Vec::new();
     let current = stored(state, &tenant, &spec.package, &spec.version);
-    let (package, selected) = match source {
+    let (mut package, selected) = match source {
         Source::Package(name, version) | Source::Compose(name, version) => {
-            let package = stored(state, &tenant, name.as_str(), version).ok_or_else(|| {
-                Code::UnknownPackage
-                    .reject(format!("there is no package {name} {version}"))
-                    .at("package")
-            })?;
-            with_selected(package, &request.app)?
+            with_selected(named_package(state, &tenant, name, version)?, &request.app)?
         }
         Source::Present => {
-            let package = current.clone().ok_or_else(|| {
-                Code::UnknownDeployment.reject(format!("there is no deployment {name}")).at("name")
-            })?;
-            with_selected(package, &request.app)?
+            with_selected(current.clone().ok_or_else(|| no_deployment(&name))?, &request.app)?
         }
         Source::Image(image) => {
             let built = package::with_image(
@@ -184,6 +182,10 @@ pub fn deploy(
             (built.package, Some(built.position))
         }
     };
+    let chart = values::ChartUpdate::of(state, request, source, &package)?;
+    if let Some(chart) = &chart {
+        changes.extend(chart.carry_images(schema, &mut package)?);
+    }
     let parameters = spec.parameters.clone();
     profile::choose(&mut spec, &package, request);
     spec.package = package.meta.clone().unwrap_or_default().name;
@@ -192,6 +194,9 @@ pub fn deploy(
     let update =
         overrides::Update { draft: &draft, request, source, package: &package, selected, serving };
     warnings.extend(update.apply(&mut spec, current.as_ref(), &parameters));
+    if let Some(chart) = &chart {
+        warnings.extend(chart.apply(&draft, &package, &mut spec)?);
+    }
     network::check_replicas(&package, &spec)?;
     spec.follows_certified = request.follows_certified.unwrap_or(spec.follows_certified);
     spec.targets = request.targets.clone().or(spec.targets);
@@ -199,9 +204,7 @@ pub fn deploy(
         return Err(no_targets(&name));
     }
     change_strategy(&mut spec, request);
-    for key in request.unset.iter().filter_map(|field| field.strip_prefix("label.")) {
-        draft.labels.remove(key);
-    }
+    draft.labels.retain(|key, _| !request.unset.contains(&format!("label.{key}")));
     warnings.extend(stopped::stop_new_targets(
         state,
         (&tenant, &name),
@@ -225,6 +228,21 @@ fn before_unproven_update(
         .filter(|_| !state.progress((tenant, row), None, state.globals.time).is_done)?;
     let spec = convert::deployment::spec_to_proto(row.stable_spec());
     Some((stored(state, tenant, &spec.package, &spec.version)?, spec.overrides))
+}
+
+fn named_package(
+    state: &State,
+    tenant: &Name,
+    name: &Name,
+    version: &str,
+) -> Result<v1::Package, Rejection> {
+    stored(state, tenant, name.as_str(), version).ok_or_else(|| {
+        Code::UnknownPackage.reject(format!("there is no package {name} {version}")).at("package")
+    })
+}
+
+fn no_deployment(name: &Name) -> Rejection {
+    Code::UnknownDeployment.reject(format!("there is no deployment {name}")).at("name")
 }
 
 fn no_targets(name: &Name) -> Rejection {
@@ -271,8 +289,7 @@ pub fn scale(
         return Err(api::resource::other_kind("resource", v1::Kind::Deployment));
     };
     let mut draft = deployment_draft(state, &tenant, &name);
-    let unknown =
-        || Code::UnknownDeployment.reject(format!("there is no deployment {name}")).at("resource");
+    let unknown = || no_deployment(&name).at("resource");
     let spec = draft.spec.as_mut().ok_or_else(unknown)?;
     let package = stored(state, &tenant, &spec.package, &spec.version).ok_or_else(unknown)?;
     let mut wanted = request.applications.clone();

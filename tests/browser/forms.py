@@ -1,5 +1,6 @@
 """Forms that lose nothing: pastes, selectors, drafts and edits by two people. `tests/it/story/forms.rs` runs it."""
 
+import tarfile
 import tempfile
 from pathlib import Path
 
@@ -234,6 +235,26 @@ def keep_drafts(tab, tokens):
     done("a draft outlasts the menu, Back and two sign-ins, and a viewer who signs in between does not see it")
 
 
+def edit_chart(tab):
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "Chart.yaml").write_text("apiVersion: v2\nname: till\nversion: 1.0.0\n")
+        with tarfile.open(f"{folder}/till.tgz", "w:gz") as archive:
+            archive.add(f"{folder}/Chart.yaml", "till/Chart.yaml")
+        acme("deploy", f"{folder}/till.tgz", "--selector", "till=yes", "--set-string", "pin=7")
+    tab.open("acme/deployments/till")
+    tab.press("Edit")
+    tab.fill("Values in YAML", "gone: null")
+    tab.press("Add single value")
+    field(tab, "Path").fill("replicas")
+    field(tab, "Set to").fill("2")
+    submit(tab).click()
+    expect(tab.page.locator("main h1")).to_have_text("till")
+    version = answer("-t", "acme", "get", "deployment", "till")["spec"]["version"]
+    chart = answer("-t", "acme", "get", "package", f"till@{version}")["applications"][0]["process"]["chart"]
+    assert (chart["values"], chart["set"]) == (['{"gone":null}'], {"pin": '"7"', "replicas": "2"}), chart
+    done("the values of a chart change without the chart, and an untouched one keeps its type")
+
+
 def reject_mistakes(tab):
     tab.open("acme/tasks")
     tab.press("Run a task")
@@ -271,6 +292,7 @@ with chromium() as browser:
         deploy_image(own)
         edit_together(own)
         keep_drafts(own, api_tokens)
+        edit_chart(own)
         reject_mistakes(own)
     except Exception:
         done(f"the page says:\n{own.page.locator('body').inner_text()[:4000]}\n{own.errors}")

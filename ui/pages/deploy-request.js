@@ -8,18 +8,20 @@ import { parseSelector, selectorText } from "../parts/selector.js";
 import { secretsOf, variablesOf } from "../parts/variables.js";
 import { applying, invalid, list, muster, pairs, yaml } from "../text.js";
 import { canaryFlag, canaryOf } from "./deploy-canary.js";
-import { limitsOf, onlyApplication, settingsChange, settingsOf } from "./deploy-settings.js";
+import { chartChange, chartOf, chartValuesOf } from "./deploy-chart.js";
+import { hasSettings, limitsOf, onlyApplication, settingsChange, settingsOf } from "./deploy-settings.js";
 
 /** @import * as v1 from "../v1.js" */
 /** @import {RequestOf} from "../api.js" */
 /** @import {Merge} from "../parts/merge.js" */
 /** @import {SecretForm, VariableForm} from "../parts/variables.js" */
+/** @import {ChartForm} from "./deploy-chart.js" */
 /** @import {SettingsForm} from "./deploy-settings.js" */
 
 /** @typedef {{by: string, selector: string, clusters: string}} TargetsForm */
 /** @typedef {{clusters?: string, soak?: string}} WaveForm */
 /** @typedef {Record<"name" | "version" | "image" | "profile" | "reason" | "canary" | "onFailure", string>} TextFields */
-/** @typedef {TextFields & TargetsForm & SettingsForm & {parameters: Record<string, string>, variables: VariableForm[], secrets: SecretForm[], waves: WaveForm[]}} Values */
+/** @typedef {TextFields & TargetsForm & SettingsForm & ChartForm & {parameters: Record<string, string>, variables: VariableForm[], secrets: SecretForm[], waves: WaveForm[]}} Values */
 /** @typedef {{entry: v1.CatalogPackage | null, existing: v1.Deployment | null, values: Values}} Form The resources that it began with, and its values. */
 
 /** @param {v1.Value} value A literal, or a reference to a secret. A parameter cannot refer to a database. */
@@ -54,6 +56,7 @@ export function valuesOf({ entry, existing }, image = "") {
       typeof value !== "string" && value.secret_ref ? [{ name, source: shown(value), file: value.secret_ref.file, path: value.secret_ref.path }] : [],
     ),
     ...settingsOf({ entry, existing }),
+    ...chartValuesOf({ entry, existing }),
     by: Object.keys(targets)[0] ?? "selector",
     selector: selectorText(targets.selector ?? {}, ", "),
     clusters: targets.clusters?.join(", ") ?? "",
@@ -111,10 +114,15 @@ export function mergedValues(merge, sides) {
   const filled = Object.entries(merge.fields(parameters, labels)).filter(([, value]) => value !== undefined);
   return {
     ...sides[1],
-    ...merge.fields(sides, { profile: "Profile", network: "Network", cpu: "CPU in millicores", memory: "Memory in MiB" }),
+    ...merge.fields(sides, { profile: "Profile", network: "Network", cpu: "CPU in millicores", memory: "Memory in MiB", chartValues: "Values in YAML" }),
     ...mergedTargets(merge, sides),
     ...mergedVariables(merge, sides),
     parameters: Object.assign(Object.create(null), Object.fromEntries(filled)),
+    chartSet: merge.rows(
+      sides.map((side) => side.chartSet),
+      ({ path = "" }) => `Single value ${path}`,
+      ({ text }) => quoted(text),
+    ),
     ports: merge.rows(
       sides.map((side) => side.ports),
       ({ name, number }) => `Port ${name || `tcp-${number}`}`,
@@ -220,8 +228,10 @@ export async function changeOf(form, revision) {
   const settings = settingsChange(values, before);
   // Ports and volumes belong to the package, which the node generates anew from the same image.
   const image = values.image || (settings.fields.settings && onlyApplication(entry)?.artifacts.main) || "";
-  if (!values.image && image && values.version !== existing?.spec.version) {
-    throw invalid("a version has its own ports and volumes", "apply the other version first, and change them afterwards");
+  const chart = chartChange(values, before);
+  const keepsVersion = !image && Boolean(chart.settings) && hasSettings(form);
+  if (!values.image && (image || keepsVersion) && values.version !== existing?.spec.version) {
+    throw invalid("a version has its own ports, volumes and values", "apply the other version first, and change them afterwards");
   }
   const changed = parameters.filter(({ key, text }) => before.parameters[key] !== text);
   const env = Object.fromEntries(Object.entries(variables).filter(([key, value]) => earlier[key] !== value));
@@ -239,22 +249,27 @@ export async function changeOf(form, revision) {
       .filter((key) => !Object.hasOwn(variables, key) && !Object.hasOwn(secrets, key))
       .map((key) => `env.${key}`),
     ...settings.unset,
+    ...chart.unset,
   ];
   const chosen = profileOf(form)?.name;
   const profile = chosen !== before.profile && (isAnother || before.profile) ? chosen : undefined;
-  const source = image || `${entry?.item.name}@${values.version}`;
+  const source = image || (keepsVersion ? "--keep-version" : `${entry?.item.name}@${values.version}`);
+  const application = chart.settings && !onlyApplication(entry) ? chartOf(form)?.name : undefined;
   const canary = await canaryOf(values.canary);
   /** @type {RequestOf<"Deployments/Deploy">} */
   const request = {
     tenant: app.tenant,
     name,
     image: image || undefined,
-    package: image ? undefined : source,
+    package: image || keepsVersion ? undefined : source,
+    keep_version: keepsVersion || undefined,
+    app: application,
     profile,
     targets,
     canary,
     env: { ...env, ...Object.fromEntries(newSecrets.map(([key, secret_ref]) => [key, { secret_ref }])) },
     ...settings.fields,
+    settings: chart.settings ? { ...settings.fields.settings, ...chart.settings } : settings.fields.settings,
     unset,
     at_revision: revision,
     reason,
@@ -270,6 +285,8 @@ export async function changeOf(form, revision) {
     ...pairs(env).map((pair) => `--env=${pair}`),
     ...newSecrets.map(([key, own]) => `--${own.file ? "secret-file" : "env-secret"}=${key}=${own.name}/${own.key}${own.path ? `:${own.path}` : ""}`),
     ...settings.flags,
+    application && `--app=${application}`,
+    ...chart.flags,
     ...unset.map((key) => `--unset=${key}`),
     canaryFlag(canary),
     reason && `--reason=${reason}`,

@@ -14,6 +14,7 @@ import { merged, Seen } from "../parts/seen.js";
 import { secretChoices, secretFields, variableFields } from "../parts/variables.js";
 import { applying, pairs } from "../text.js";
 import { canaryFields } from "./deploy-canary.js";
+import { chartFields, chartValuesOf } from "./deploy-chart.js";
 import { changeOf, keyOf, manifestOf, mergedValues, overriddenOf, profileOf, valuesOf } from "./deploy-request.js";
 import { settingsFields, settingsOf } from "./deploy-settings.js";
 
@@ -122,9 +123,10 @@ export function deploy(source) {
     plan.discard();
     const entry = await entryOf(`${form.entry.item.name}@${version}`).catch(() => null);
     if (entry && version === form.values.version) {
-      // Ports and volumes that the user has not edited are those of the chosen version.
+      // Ports, volumes and values that the user has not edited are those of the chosen version.
       const { network, ports, volumes } = merged(settingsOf(form), form.values, settingsOf({ ...form, entry }));
-      Object.assign(form.values, { network, ports, volumes });
+      const { chartValues, chartSet } = merged(chartValuesOf(form), form.values, chartValuesOf({ ...form, entry }));
+      Object.assign(form.values, { network, ports, volumes, chartValues, chartSet });
       form.entry = entry;
     }
     form.values.version = form.entry.package.version;
@@ -227,6 +229,7 @@ export function deploy(source) {
               ? [
                   sourceFields(form, changeVersion, () => plan.renew(0)),
                   valueFields(form, known, plan.error?.metadata ?? {}),
+                  chartFields(form),
                   settingsFields(form),
                   targetFields(form, known, plan),
                   waveFields(form),

@@ -65,7 +65,7 @@ pub struct Arguments {
     /// Name of the deployment [default: the name of the application, package or project]
     #[arg(long)]
     name: Option<String>,
-    /// Change only the settings of the deployment --name, such as --env; it takes the place of WHAT
+    /// Change only the settings of the deployment --name, such as --env or --set; it takes the place of WHAT
     #[arg(long, requires = "name", conflicts_with_all = ["what", "version", "repo"])]
     keep_version: bool,
     /// Application that gets the image and the overrides [default: the only one, or the one named like the repository]

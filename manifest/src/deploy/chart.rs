@@ -1,13 +1,12 @@
 //! The settings of a request for a Helm chart.
 
 use super::{
-    deployment_draft, invalid, name_in, package,
+    invalid,
     passwords::{STAND_IN, values::adopt_stand_ins},
-    stored,
 };
 use crate::chart;
 use api::v1;
-use model::{FLAG_KEY, PathStep, Rejection, State, value_path, without_tag};
+use model::{FLAG_KEY, PathStep, Rejection, value_path, without_tag};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -156,31 +155,6 @@ pub fn make_typed(settings: &mut v1::ApplicationSettings) -> Result<(), Rejectio
     });
     settings.chart.take_if(|chart| *chart == v1::Chart::default());
     Ok(())
-}
-
-/// The application of a chart as a request would make it, with the overrides of its deployment as its own values.
-///
-/// # Errors
-/// As for [`super::deploy`].
-pub fn planned_chart(
-    state: &State,
-    request: &v1::DeployRequest,
-    image: &v1::Application,
-) -> Result<v1::Application, Rejection> {
-    let tenant = name_in("tenant", &request.tenant)?;
-    let name = name_in("name", if request.name.is_empty() { &image.name } else { &request.name })?;
-    let spec = deployment_draft(state, &tenant, &name).spec.unwrap_or_default();
-    let current = stored(state, &tenant, &spec.package, &spec.version);
-    let mut built =
-        package::with_image(state, &tenant, current.as_ref(), image, &spec.overrides, request)?;
-    let mut application = built.package.applications.swap_remove(built.position);
-    let mut own = spec.overrides.get(&application.name).cloned().unwrap_or_default();
-    own.env.retain(|name, _| !request.unset.contains(&format!("env.{name}")));
-    application.env.extend(own.env.into_iter().chain(request.env.clone()));
-    let chart = application.process.get_or_insert_default().chart.get_or_insert_default();
-    chart.values.extend(own.values);
-    chart.set.extend(own.set);
-    Ok(application)
 }
 
 pub(super) fn unset(process: &mut v1::Process, name: &str) {

@@ -241,14 +241,16 @@ pub(super) fn join_for_earlier_hosts(
     })
 }
 
-/// The present image of the application whose network or user a request changes without naming an image.
+/// The present image of the application whose network, user or values a request changes without naming an image.
 pub(super) fn present_image(
     state: &State,
     (tenant, name): (&Name, &Name),
     request: &v1::DeployRequest,
 ) -> Result<Option<v1::Application>, Rejection> {
     let is_set = |own: &v1::ApplicationSettings| !own.network.is_empty() || own.user.is_some();
-    let row = state.deployment(tenant, name).filter(|_| request.settings.iter().any(is_set));
+    let is_changed = request.settings.iter().any(is_set)
+        || super::values_go_to_package(state, request, &super::Source::Present);
+    let row = state.deployment(tenant, name).filter(|_| is_changed);
     let Some(package) = row.and_then(|row| state.package_of(tenant, &row.spec)) else {
         return Ok(None);
     };

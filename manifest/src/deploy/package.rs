@@ -250,7 +250,7 @@ fn has_marker(package: &v1::Package) -> bool {
 
 /// Whether a package was generated from an image. Earlier releases set no annotation: their packages are named like
 /// the application, have the digest in the version, and differ from the image only by flags.
-fn is_generated(state: &State, tenant: &Name, package: &v1::Package) -> bool {
+pub(super) fn is_generated(state: &State, tenant: &Name, package: &v1::Package) -> bool {
     let leads: Vec<_> = package.applications.iter().filter(|own| !super::is_sidecar(own)).collect();
     let (&[only], Some(meta)) = (leads.as_slice(), &package.meta) else {
         return false;

@@ -5,6 +5,7 @@ mod no_effect;
 mod overrides;
 mod sidecars;
 mod stopped;
+mod values;
 
 use super::*;
 use crate::tests::{SCHEMA, parse};

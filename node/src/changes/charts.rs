@@ -9,7 +9,10 @@ use super::{
 use api::{reason::bad_field, v1};
 use consensus::Ledger;
 use futures::{StreamExt, stream};
-use manifest::{deploy, pin_image, pod_image_fields};
+use manifest::{
+    deploy::{self, Source},
+    pin_image, pod_image_fields,
+};
 use model::{Blob, Digest, Name, State, pinned_image};
 use node_core::{access::AuthorizedCall, grpc_status::rejected};
 use node_registry::ImageDescription;
@@ -109,20 +112,39 @@ impl ChangeApplier {
         Ok(())
     }
 
+    /// Adds the images whose tags a request for a stored package changes.
+    pub(super) async fn follow_tags(
+        &self,
+        call: &AuthorizedCall<v1::DeployRequest>,
+        request: &mut v1::DeployRequest,
+        source: &Source,
+    ) -> Result<(), Status> {
+        let state = self.context.ledger.read(State::clone);
+        let (asked, source) = (request.clone(), source.clone());
+        let find = move |changes: &Self| -> Result<Option<Vec<String>>, Status> {
+            Ok(deploy::retagged_images(changes.schema()?, &state, &asked, &source))
+        };
+        if let Some(images) = self.compute(call, find).await? {
+            request.settings.get_or_insert_default().chart.get_or_insert_default().images = images;
+        }
+        Ok(())
+    }
+
     /// The answer to a request with `chart_only`. Stored values are filled in.
     pub(super) async fn describe_chart(
         &self,
         call: &AuthorizedCall<v1::DeployRequest>,
         tenant: &Name,
-        (request, image): (v1::DeployRequest, v1::Application),
+        request: v1::DeployRequest,
+        source: Source,
     ) -> Result<v1::ApplyResponse, Status> {
-        if image.driver() != v1::DriverKind::Helm {
-            return Ok(v1::ApplyResponse::default());
-        }
         let state = self.context.ledger.read(State::clone);
-        let plan =
-            move |_: &Self| deploy::planned_chart(&state, &request, &image).map_err(rejected);
-        let mut application = Box::pin(self.compute(call, plan)).await?;
+        let plan = move |changes: &Self| -> Result<Option<v1::Application>, Status> {
+            deploy::planned_chart(changes.schema()?, &state, &request, &source).map_err(rejected)
+        };
+        let Some(mut application) = Box::pin(self.compute(call, plan)).await? else {
+            return Ok(v1::ApplyResponse::default());
+        };
         let chart = application.process.get_or_insert_default().chart.get_or_insert_default();
         for text in chart.values.iter_mut().chain(chart.set.values_mut()) {
             let Ok(digest) = text.parse::<Digest>() else { continue };

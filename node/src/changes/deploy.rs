@@ -2,6 +2,7 @@
 
 use super::{
     ChangeApplier, Options, Plan, compose::ProjectSecret, consent::Consent, dry_run::DryRun,
+    warnings::IMAGES_NOT_RENDERED,
 };
 use api::{
     json::Schema,
@@ -102,6 +103,12 @@ fn canary_of(request: &v1::DeployRequest) -> Result<Option<model::Targets>, Stat
     canary.map_err(|rejection| rejected(Rejection { field: "canary".to_owned(), ..rejection }))
 }
 
+/// Whether the caller has chosen the images of a chart's pods.
+fn lists_images(request: &v1::DeployRequest) -> bool {
+    let chart = request.settings.as_ref().and_then(|settings| settings.chart.as_ref());
+    chart.is_some_and(|chart| !chart.images.is_empty())
+}
+
 fn no_source() -> Status {
     let remedy = "set image, package, compose or keep_version";
     let missing = bad_field("image", "there is nothing to deploy", remedy);
@@ -172,13 +179,11 @@ impl ChangeApplier {
             }
             Some(Wanted::Package(package)) => {
                 let source = Source::package(package).map_err(rejected)?;
-                return self
-                    .commit(&call, options, self.plan_of_deploy(&tenant, request, source)?)
-                    .await;
+                return Box::pin(self.deploy_stored(&call, request, source, options)).await;
             }
             Some(Wanted::KeepVersion(true)) => {
-                let plan = self.plan_of_deploy(&tenant, request, Source::Present)?;
-                return self.commit(&call, options, plan).await;
+                let source = Source::Present;
+                return Box::pin(self.deploy_stored(&call, request, source, options)).await;
             }
             Some(Wanted::Compose(_) | Wanted::KeepVersion(false)) | None => return Err(no_source()),
         };
@@ -188,17 +193,47 @@ impl ChangeApplier {
         if found.application.driver() == v1::DriverKind::Helm {
             request.settings = self.typed(&call, request.settings.take()).await?;
         }
-        if request.chart_only && preview {
-            return Box::pin(self.describe_chart(&call, &tenant, (request, found.application)))
-                .await;
-        }
-        let mut plan =
-            self.plan_of_deploy(&tenant, request, Source::Image(Box::new(found.application)))?;
-        Box::pin(self.store_chart(&call, &tenant, &mut plan.request, &mut options)).await?;
         options.registrations.extend(found.registration);
         options.warnings.extend(found.warning);
-        let mut response = self.commit(&call, options, plan).await?;
+        let source = Source::Image(Box::new(found.application));
+        let mut response = Box::pin(self.deploy_source(&call, request, source, options)).await?;
         response.images.extend(found.full_name.map(|full_name| (name, full_name)));
+        Ok(response)
+    }
+
+    /// Deploys a stored package.
+    async fn deploy_stored(
+        &self,
+        call: &AuthorizedCall<v1::DeployRequest>,
+        mut request: v1::DeployRequest,
+        source: Source,
+        options: Options,
+    ) -> Result<v1::ApplyResponse, Status> {
+        request.settings = self.typed(call, request.settings.take()).await?;
+        if !request.chart_only && !lists_images(&request) {
+            Box::pin(self.follow_tags(call, &mut request, &source)).await?;
+        }
+        Box::pin(self.deploy_source(call, request, source, options)).await
+    }
+
+    /// Deploys a request whose values are typed.
+    async fn deploy_source(
+        &self,
+        call: &AuthorizedCall<v1::DeployRequest>,
+        request: v1::DeployRequest,
+        source: Source,
+        mut options: Options,
+    ) -> Result<v1::ApplyResponse, Status> {
+        let tenant = name_in("tenant", &request.tenant)?;
+        if request.chart_only && request.validate_only {
+            return Box::pin(self.describe_chart(call, &tenant, request, source)).await;
+        }
+        let mut plan = self.plan_of_deploy(&tenant, request, source)?;
+        Box::pin(self.store_chart(call, &tenant, &mut plan, &mut options)).await?;
+        let mut response = self.commit(call, options, plan).await?;
+        if lists_images(&call.request) {
+            response.warnings.retain(|warning| warning.code != IMAGES_NOT_RENDERED);
+        }
         Ok(response)
     }
 
@@ -207,15 +242,22 @@ impl ChangeApplier {
         &self,
         call: &AuthorizedCall<v1::DeployRequest>,
         tenant: &Name,
-        request: &mut v1::DeployRequest,
+        plan: &mut Deploy,
         options: &mut Options,
     ) -> Result<(), Status> {
-        let Some(chart) = request.settings.as_mut().and_then(|own| own.chart.as_mut()) else {
+        // Only a package can name stored values.
+        let may_store = plan.source.as_ref().is_some_and(|source| {
+            let ledger = &self.context.ledger;
+            ledger.read(|state| deploy::values_go_to_package(state, &plan.request, source))
+        });
+        let Some(chart) = plan.request.settings.as_mut().and_then(|own| own.chart.as_mut()) else {
             return Ok(());
         };
-        let (values, how) =
-            ((&mut chart.values, &mut chart.set), (options.validate_only, call.deadline));
-        options.registrations.extend(self.store_values(tenant, values, how).await?);
+        if may_store {
+            let (values, how) =
+                ((&mut chart.values, &mut chart.set), (options.validate_only, call.deadline));
+            options.registrations.extend(self.store_values(tenant, values, how).await?);
+        }
         self.pin_images(call, tenant, &mut chart.images, options).await
     }
 

@@ -5,6 +5,9 @@ use model::{Deployment, Labels, Name, ObjectKind, ObjectSpec, State, Targets};
 use node_core::rows::of_tenant;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The code of the warning that new values may name images that the package does not carry.
+pub(super) const IMAGES_NOT_RENDERED: &str = "IMAGES_NOT_RENDERED";
+
 /// The warnings about a deployment in the state after a change.
 pub(super) fn of_deployment(
     before: &State,
@@ -39,9 +42,43 @@ pub(super) fn of_deployment(
         ("UPDATE_WAITS", update_waits(state, tenant, deployment)),
         ("SURGE_IGNORED", surge_ignored(state, tenant, deployment)),
         ("NETWORK_SHARED", newly_shared(before, state, tenant, name)),
+        (IMAGES_NOT_RENDERED, not_rendered(before, state, tenant, deployment)),
         ("STOP_WITHOUT_FAILOVER", stop_without_failover(state, tenant, deployment)),
     ];
     all.into_iter().filter_map(warning).collect()
+}
+
+/// Names a chart with carried images that gets other values than those for which its author has listed them.
+fn not_rendered(before: &State, state: &State, tenant: &Name, row: &Deployment) -> Option<String> {
+    let (name, package) = (&row.meta.name, state.package_of(tenant, &row.spec)?);
+    let was = before.deployment(tenant, name);
+    let is_edited = was.is_some_and(|was| {
+        was.spec.version == row.spec.version || *package.expiry != model::Expiry::Never
+    });
+    let inputs = |workload: &model::Workload| {
+        let mut env = workload.env.clone();
+        env.retain(|variable, _| !variable.starts_with("MUSTER_"));
+        (env, model::ChartSpec::clone(&workload.process.chart))
+    };
+    let workloads = state.workloads_of(tenant, name, row.workload_revision);
+    let mut carrying = workloads.filter(|(_, workload)| !workload.process.chart.images.is_empty());
+    let ((.., application), workload) = carrying.find(|((.., application), workload)| {
+        let has_values = row.spec.overrides.get(application).is_some_and(|changes| {
+            changes.env.len() + changes.process.values.len() + changes.process.set.len() > 0
+        });
+        let is_unchanged = was.is_some_and(|was| {
+            let mut earlier = before.workloads_of(tenant, name, was.workload_revision);
+            earlier
+                .any(|((.., other), old)| other == application && inputs(old) == inputs(workload))
+        });
+        (is_edited || has_values) && !is_unchanged
+    })?;
+    let images = Vec::from_iter(workload.process.chart.pod_images().map(|(image, _)| image));
+    Some(format!(
+        "the package carries only {}; if the new values name other images, add them with \
+         `muster deploy --name {name} --keep-version --app {application} --with-images`",
+        images.join(", ")
+    ))
 }
 
 /// Names the applications that a change opens to the members of a shared network.

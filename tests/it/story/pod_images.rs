@@ -132,7 +132,9 @@ fn pods_get_their_images_and_their_operators_through_muster() {
         .done("a chart runs images of a registry that the node cannot reach, by tag and by digest");
 
     site.publish("web", "2", "second");
-    site.deploy("2", "", &[]).ok();
+    let image = format!("image={}/web:2", site.outside.address);
+    let words = ["deploy", "--name=shop", "--keep-version", "--set", &image, "--wait=5m"];
+    run(&site.cluster, &words).ok();
     assert_eq!(site.page("web-0"), "second");
     // The bytes that were sent also count the image of the other pod.
     let saved = until_some("the cost is known", 60, || {

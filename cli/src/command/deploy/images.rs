@@ -30,23 +30,46 @@ pub(super) async fn add(
     let is_asked = arguments.chart.with_images;
     let Some(planned) = planned(session, request, is_asked).await? else { return Ok(()) };
     let chart = planned.process.as_ref().and_then(|process| process.chart.as_ref());
-    if !is_asked && chart.is_none_or(|chart| chart.images.is_empty()) {
+    let carried = chart.map_or(&[][..], |chart| &chart.images[..]);
+    if !is_asked && carried.is_empty() {
         return Ok(());
     }
-    let Some(archive) = archive(session, request, arguments).await? else {
+    let is_stored = matches!(request.source, Some(Source::Package(_) | Source::KeepVersion(_)));
+    let mut earlier = None;
+    if is_stored && !is_asked {
+        earlier = self::planned(session, &without_values(request), false).await?;
+        if earlier.as_ref() == Some(&planned) {
+            return Ok(());
+        }
+    }
+    let Some(archive) = archive(session, request, arguments, &planned).await? else {
         say("warning: a dry run does not look for the images of a chart that it has not fetched");
         return Ok(());
     };
-    let found = images_in(&rendered(&archive, &planned)?);
+    let before = earlier.map(|earlier| rendered(&archive, &earlier));
+    let mut found = match rendered(&archive, &planned) {
+        Ok(text) => images_in(&text),
+        // The new values are not the cause. The node follows the tags that it can, and warns.
+        Err(failure) if matches!(before, Some(Err(_))) => {
+            say(&format!("warning: {}", failure.message));
+            return Ok(());
+        }
+        Err(failure) => return Err(failure),
+    };
     if found.is_empty() {
         say("warning: the chart's pods name no image");
     }
+    if is_stored {
+        let before = before.and_then(Result::ok).map(|text| images_in(&text));
+        found = with_changes(carried, &before.unwrap_or_default(), &found);
+    }
     let own = &mut request.settings.get_or_insert_default().chart.get_or_insert_default().images;
     let names = BTreeSet::from_iter(own.drain(..).chain(found));
-    warn_of_dropped(chart.map_or(&[], |chart| &chart.images), &names);
+    warn_of_dropped(carried, &names);
     for mut name in names {
         // The node would fetch it too, but without showing its progress.
-        if !session.dry_run {
+        let is_kept = is_stored && carried.contains(&name);
+        if !session.dry_run && !is_kept {
             let resolved = image::resolve(session, &request.tenant, &name).await;
             let resolved =
                 resolved.map_err(|failure| failure.with_context(&format!("image {name}")))?;
@@ -55,6 +78,33 @@ pub(super) async fn add(
         own.push(name);
     }
     Ok(())
+}
+
+/// A request for a stored package with the values for which its images were chosen.
+fn without_values(request: &v1::DeployRequest) -> v1::DeployRequest {
+    let mut bare = request.clone();
+    (bare.settings, bare.env, bare.parameters, bare.unset) = Default::default();
+    if matches!(request.source, Some(Source::Package(_))) {
+        bare.unset = vec!["values".to_owned(), "set".to_owned()];
+    }
+    bare
+}
+
+/// The carried images, with those of a repository replaced if the pods name a new one of it. A name that stays keeps its
+/// digest, and an image that the package's author has left out stays out.
+fn with_changes(
+    carried: &[String],
+    before: &BTreeSet<String>,
+    found: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let changed = BTreeSet::from_iter(found.difference(before).map(|name| without_tag(name)));
+    let pinned = |name: &String| {
+        let same = carried.iter().find(|image| image.split('@').next() == Some(name.as_str()));
+        same.unwrap_or(name).clone()
+    };
+    let new = found.iter().filter(|name| changed.contains(without_tag(name))).map(pinned);
+    let kept = carried.iter().filter(|image| !changed.contains(without_tag(image)));
+    kept.cloned().chain(new).collect()
 }
 
 /// The new images of a repository replace all earlier ones, among which may be one that rendering does not find.
@@ -95,6 +145,7 @@ async fn planned(
             .as_ref()
             .is_some_and(|application| application.driver() == v1::DriverKind::Helm),
         Some(Source::Image(_)) => is_asked,
+        Some(Source::Package(_) | Source::KeepVersion(_)) => true,
         _ => false,
     };
     let mut planned = None;
@@ -116,14 +167,18 @@ async fn archive(
     session: &Session,
     request: &v1::DeployRequest,
     arguments: &Arguments,
+    planned: &v1::Application,
 ) -> Result<Option<Vec<u8>>, Failure> {
-    let Some(Source::Descriptor(image)) = &request.source else { return Ok(None) };
     let path = Path::new(&arguments.what);
+    if matches!(request.source, Some(Source::Image(_))) {
+        return Ok(None);
+    }
     if path.exists() && !arguments.chart.has_repository() {
         return Ok(chart::read(path, arguments.name.as_deref())?
             .map(|package| package.into_parts().2.bytes));
     }
-    let manifest = OciDocument::read(&download(session, &request.tenant, &image.digest).await?);
+    let Some(digest) = planned.artifacts.get("main") else { return Ok(None) };
+    let manifest = OciDocument::read(&download(session, &request.tenant, digest).await?);
     let Ok(OciDocument::Manifest(manifest)) = manifest else { return Ok(None) };
     let Some(layer) = manifest.chart() else { return Ok(None) };
     download(session, &request.tenant, &layer.digest.to_string()).await.map(Some)

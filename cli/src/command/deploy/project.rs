@@ -45,8 +45,9 @@ pub(super) fn named_by(arguments: &Arguments) -> Result<Option<Selection>, Failu
     let what = (!arguments.what.is_empty()).then(|| PathBuf::from(&arguments.what));
     let files: Vec<_> = arguments.chart.values.iter().map(PathBuf::from).collect();
     // In `RELEASE CHART` the first word is a name, even if a folder has it.
-    if arguments.second.is_some()
-        && !what.as_deref().is_some_and(|what| what.is_file() && is_project(what))
+    if arguments.keep_version
+        || arguments.second.is_some()
+            && !what.as_deref().is_some_and(|what| what.is_file() && is_project(what))
         || what.as_deref().map_or(files.is_empty(), |what| !is_project(what))
     {
         let rule = ("is only for Compose files", "omit it, or name a Compose file");
@@ -135,6 +136,7 @@ mod tests {
             assert_eq!(error, format!("{shown} cannot be used with a Compose file"));
         }
         assert!(named(&["./chart", "-f", "values.yaml"]).unwrap().is_none());
+        assert!(named(&["--name=a", "--keep-version", "-f", "values.yaml"]).unwrap().is_none());
         assert_eq!(
             named(&["web:1", "--ship", "x"]).unwrap_err(),
             "--ship is only for Compose files"
