@@ -4,6 +4,7 @@ pub(crate) mod addresses;
 pub(crate) mod cdi;
 pub mod discover;
 pub(crate) mod folder_id;
+pub(crate) mod imported;
 pub(crate) mod interpreters;
 pub mod listeners;
 pub mod local;

@@ -291,7 +291,7 @@ fn profile_reader(
     let folder = folder_id(&config.data, Path::new("/sys/class/net"));
     let (network, containers) = (config.network.clone(), config.containers.clone());
     let user = if config.executables.allow_root { model::ROOT } else { model::UNPRIVILEGED };
-    let reach = ReachWatch::start(config.data.clone());
+    let (reach, cluster) = (ReachWatch::start(config.data.clone()), config.kubernetes.clone());
     move || {
         let found = discover(Path::new("/"), driver.capabilities());
         let mut profile = profile_of(&found, capacity);
@@ -306,6 +306,7 @@ fn profile_reader(
         let devices = crate::host::cdi::CdiDevices::read(&containers.cdi_spec_dirs);
         devices.report(&profile.agent.privileges, &mut profile.facts);
         reach.add_problems(&mut profile.facts);
+        crate::host::imported::add_facts(cluster.as_ref(), &mut profile.facts);
         for interpreter in Interpreter::ALL {
             let Some(path) = crate::host::interpreters::find(interpreter) else { continue };
             add_component(

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::forward::{PART_BYTES, close_in_order, failed, prepare};
-use api::{reason, v1};
+use api::{limits::PODS_WAIT_MAX, reason, v1};
 use model::{Class, Rejection};
 use storage::with_causes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -45,7 +45,8 @@ impl PortForwarder {
         output: &Output,
     ) -> Result<(), Rejection> {
         let _slot = self.slots.try_acquire().map_err(|_| self.too_many())?;
-        let limit = Duration::from_millis(self.config.connect_ms);
+        let for_pod = if target.pod.is_empty() { Duration::ZERO } else { PODS_WAIT_MAX };
+        let limit = Duration::from_millis(self.config.connect_ms) + for_pod;
         let opened = timeout(limit, Box::pin(self.open(driver, &target))).await;
         let socket = opened.map_err(|_| not_reached(&target, "it did not answer in time"))??;
         let opened = v1::ExecOutput { opened: true, ..v1::ExecOutput::default() };

@@ -33,3 +33,6 @@ pub const WATCH_RESOURCES_MAX: usize = 500;
 /// Longest wait for a host to call back for a command, or to continue a log in its next session. It covers a stall of
 /// 30 s, and a new connection over a slow link.
 pub const HOST_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(60);
+
+/// Further time for a request about pods, for which the agent asks its Kubernetes several times.
+pub const PODS_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(120);

@@ -194,6 +194,12 @@ pub fn host_not_connected() -> Status {
     )
 }
 
+/// UNAVAILABLE `HOST_NOT_CONNECTED`: the agent has a session, but its answer is overdue.
+pub fn host_silent(message: &str) -> Status {
+    let remedy = "try again; if that fails too, check the load of the host";
+    certain(Code::Unavailable, reason::HOST_NOT_CONNECTED, message, remedy, None)
+}
+
 /// UNAVAILABLE `HOST_NOT_CONNECTED`: the agent disconnected, but its lease has not ended, so the host still
 /// counts as in contact.
 pub fn host_disconnected(lost_after: std::time::Duration) -> Status {

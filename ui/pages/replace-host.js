@@ -27,21 +27,37 @@ const VOLUMES = [
 ];
 
 /**
- * @param {string} host
- * @param {string[]} allow The permissions that the old machine gave containers.
+ * @param {string} text
+ * @param {string | undefined} line
  */
-const offerLine = (host, allow) =>
+const instruction = (text, line) => (line ? [h("p", null, text), command(line)] : []);
+
+/** @param {v1.HostReplacement} plan */
+const importStep = (plan) => instruction("Import the new Kubernetes cluster under the same name.", plan.import_command);
+
+/** @param {v1.HostReplacement} plan */
+const installStep = (plan) => instruction("Once the machine has joined, install its Kubernetes.", plan.kubernetes_command);
+
+/**
+ * @param {string} host
+ * @param {v1.HostReplacement} plan
+ */
+const offerLine = (host, plan) =>
   perform({
     title: `The new machine of ${host}`,
     label: "Create the line",
     fields: () => h("p.dim", null, `The old machine is barred. One line installs the agent on the new one. For another line, replace ${host} again.`),
     async run() {
-      const { line } = await call("Programs/GetInstallLine", { tenant: app.tenant, allow, locked: !allow.includes("managed") });
+      const { allow, agent_command, import_command } = plan;
+      if (import_command && !agent_command) return importStep(plan);
+      const line = agent_command ?? (await call("Programs/GetInstallLine", { tenant: app.tenant, allow, locked: !allow.includes("managed") })).line;
       const made = await call("Tokens/Create", { kind: { agent: { tenant: app.tenant, host } }, uses: 1, ttl_ms: 86_400_000 });
+      const outside = `${import_command ? "Or, if the agent ran outside Kubernetes, run this" : "Run this for the new Kubernetes cluster,"} with the old agent's other flags.`;
       return [
-        h("p", null, "Run this as root on the new machine. It needs restic to restore volumes."),
-        command(line.replace("@TOKEN@", made.token)),
+        ...importStep(plan),
+        ...instruction(agent_command ? outside : "Run this as root on the new machine. It needs restic to restore volumes.", line.replace("@TOKEN@", made.token)),
         h("p.note", null, `The line has a join token. It is shown only now, and is valid until ${clock(made.expires_at)}.`),
+        ...installStep(plan),
       ];
     },
   });
@@ -52,8 +68,8 @@ export async function replaceHost(name) {
   const values = { spare: "", overwrite: false, allow_newer: false, powered_off: false };
   /** @type {Record<string, boolean>} */
   const skipped = Object.create(null);
-  /** @type {string[]} */
-  let allow = [];
+  /** @type {v1.HostReplacement} */
+  let planned;
   propose({
     title: `Replace ${name}`,
     label: "Replace",
@@ -61,7 +77,7 @@ export async function replaceHost(name) {
     name,
     text: "The old machine is barred for good. Its jobs start on the other one once their data is back.",
     done: "The old machine is barred. The page Volumes shows the restores.",
-    applied: () => values.spare || offerLine(name, allow),
+    applied: () => values.spare || offerLine(name, planned),
     fields: () => [
       field("Spare host", values, "spare", { note: "A machine that waits for approval gets this host's name. Leave it empty to get an install line." }),
       rows.map((row) => tick(`Do not restore ${row.name}`, skipped, row.name)),
@@ -73,10 +89,11 @@ export async function replaceHost(name) {
       const empty = Object.keys(skipped).filter((volume) => skipped[volume]);
       const request = { resource: resource(`hosts/${name}`), ...values, empty };
       const plan = await call("Hosts/Replace", { ...request, validate_only: true });
-      allow = plan.allow;
+      planned = plan;
       const view = [
         plan.volumes.length > 0 && table(VOLUMES, plan.volumes, (row) => row.name),
         plan.host_paths.length > 0 && h("p.pad.warn", null, `No backup has ${plan.host_paths.join(", ")}.`),
+        values.spare !== "" && plan.kubernetes_command !== undefined && h("div.pad", null, installStep(plan)),
       ];
       const ticked = Object.entries(values).map(([key, value]) => value === true && `--${key.replace("_", "-")}`);
       return {

@@ -6,9 +6,11 @@ use crate::{
         logs::{JobCopy, JobSelection},
     },
     failure::Failure,
+    node_channel::NodeChannel,
     render::{age, job_name, visible},
+    retry::CallKind,
 };
-use api::{rpc, v1};
+use api::{limits::PODS_WAIT_MAX, rpc, v1};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -34,7 +36,11 @@ pub(super) fn is_chart(job: &Value) -> bool {
 
 async fn list(session: &Session, job: v1::JobKey) -> Result<Vec<v1::Pod>, Failure> {
     let request = v1::ListPodsRequest { job: Some(job) };
-    Ok(Box::pin(session.client.call(rpc::logs::ListPods, request)).await?.pods)
+    let send =
+        |node: NodeChannel, limit| node.send(rpc::logs::ListPods, request.clone(), Some(limit));
+    // One long try: through another node, the agent would only begin anew.
+    let limit = session.client.timeout + PODS_WAIT_MAX;
+    Ok(Box::pin(session.client.retry(CallKind::Read, None, limit, send)).await?.pods)
 }
 
 impl PodFlags {
@@ -116,7 +122,9 @@ pub(super) async fn of_job(session: &Session, job: &Value) -> Result<Vec<Value>,
         pods.iter().map(|pod| session.client.json(pod)).collect::<Result<_, Failure>>()
     };
     let listed = tokio::time::timeout(LIST_MAX, listed).await;
-    listed.map_err(|_| "the host does not answer".to_owned())?.map_err(|failure| failure.message)
+    listed
+        .map_err(|_| "its Kubernetes is slow to answer".to_owned())?
+        .map_err(|failure| failure.message)
 }
 
 /// Prints the table of a chart's pods under a heading.

@@ -45,6 +45,15 @@ impl InstalledKubernetes {
     }
 }
 
+impl Component {
+    /// The kind of the components of an agent that `cluster import` has installed. One has this name too.
+    pub const IMPORTED: &str = "imported";
+    /// The name of the one that says that it serves images to its node.
+    pub const IMPORTED_MIRROR: &str = "mirror";
+    /// The name of those whose detail is a folder of the node that it has for backups.
+    pub const IMPORTED_FOLDER: &str = "node-folder";
+}
+
 impl Host {
     /// The Kubernetes that muster has installed on it.
     pub fn kubernetes(&self) -> Option<InstalledKubernetes> {

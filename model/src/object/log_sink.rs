@@ -291,10 +291,10 @@ impl State {
             host.label(key) == Some(value.as_str())
                 || cluster.is_some_and(|cluster| cluster.label(key) == Some(value.as_str()))
         };
-        // Kubernetes keeps the logs of pods, so an agent that only installs charts needs no sink and no secret.
+        // An earlier agent sends no output of pods, so it needs no sink and no secret if it only installs charts.
         let has_only_charts = host.drivers.len() == 1 && host.drivers.contains(&DriverKind::Helm);
         host.state == HostState::Onboarded
-            && !has_only_charts
+            && !(has_only_charts && (self.is_before(18) || host.agent_lacks(18)))
             && (sink.metered || !host.has_metered_label())
             && sink.selector.iter().all(has)
     }

@@ -100,7 +100,10 @@ impl Sessions {
                 answer = timeout(HOST_WAIT_MAX, answered) => answer.ok().and_then(Result::ok),
                 never = sessions.ask_to_call(&host, id, commands) => match never {},
             };
-            answer.unwrap_or_else(|| Err(api::status::host_not_connected()))
+            answer.unwrap_or_else(|| match sessions.commands_of(&host) {
+                Some(_) => Err(api::status::host_silent("the host's agent did not answer in time")),
+                None => Err(api::status::host_not_connected()),
+            })
         };
         Box::pin(stream::once(output).try_flatten().map(move |message| {
             let _end = &end;

@@ -87,12 +87,14 @@ impl Service for Logs {
         &self,
         request: Request<v1::ListPodsRequest>,
     ) -> Result<Response<v1::PodList>, Status> {
+        let headers = request.metadata().as_ref();
+        let deadline = self.0.context().extended_deadline(headers, api::limits::PODS_WAIT_MAX);
         let call = self.0.context().granted_within_limits(request).await?;
         if let Some(visible) = narrowed(self.0.context(), &call).await? {
             let key = api::convert::job::key_from_proto("job", call.request.job.clone());
             find(&visible, &key.map_err(rejected)?, None)?;
         }
-        Box::pin(pods::list(&self.0, call.request.clone(), call.deadline)).await.map(Response::new)
+        Box::pin(pods::list(&self.0, call.request.clone(), deadline)).await.map(Response::new)
     }
 
     async fn read_failures(

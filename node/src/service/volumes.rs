@@ -5,6 +5,7 @@ mod moves;
 mod restore;
 mod review;
 mod shipped;
+mod successor;
 mod transfer;
 
 use super::{ResourceApi, Rows, WriteOptions, exec::work_on, tenant_of};

@@ -12,7 +12,7 @@ use std::{
 };
 use tokio::process::Command;
 
-const INHERITED: [&str; 3] = ["PATH", "SSL_CERT_FILE", "SSL_CERT_DIR"];
+const INHERITED: [&str; 4] = ["PATH", "LD_LIBRARY_PATH", "SSL_CERT_FILE", "SSL_CERT_DIR"];
 const PROXIES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
 const SSH: &str = "ssh -F /dev/null -o BatchMode=yes -o LogLevel=ERROR -o ConnectTimeout=30 \
     -o ServerAliveInterval=60 -o ServerAliveCountMax=15 -o StrictHostKeyChecking=yes -o CheckHostIP=no \

@@ -1,5 +1,6 @@
 //! `muster cluster import`: installs an agent in a Kubernetes cluster, which becomes a cluster with one host.
 
+mod backups;
 mod image;
 mod mirror;
 
@@ -61,6 +62,14 @@ pub struct ImportFlags {
     /// Let the agent serve the images of packages to a cluster of one node; it gets that node's network and a folder
     #[arg(long)]
     mirror: bool,
+    /// Let the agent back up the volume claims of a cluster of one node; it gets root, restic and the claims' folders.
+    /// DIR adds a folder of the node; repeat for more
+    #[arg(long, value_name = "DIR", value_parser = backups::folder, num_args = 0..=1, require_equals = true,
+        default_missing_value = backups::K3S)]
+    backups: Vec<String>,
+    /// Take away what an earlier --backups has given
+    #[arg(long, conflicts_with = "backups")]
+    no_backups: bool,
     /// HTTP proxy through which the agent reaches the control nodes; '' for none
     #[arg(long, value_name = "URL", env = "HTTPS_PROXY", hide_env_values = true)]
     proxy: Option<String>,
@@ -136,21 +145,31 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
     }
     let path = "jsonpath={.items[*].status.nodeInfo.architecture}";
     let architectures = import.ask(&["get", "nodes", "-o", path])?;
+    let nodes = architectures.split_whitespace().count();
     if import.mirror {
-        mirror::check_nodes(architectures.split_whitespace().count())?;
+        mirror::check_nodes(nodes)?;
     }
     let path = "jsonpath={.spec.clusterIP}:{.spec.ports[0].port}";
     let api = import.ask(&["get", "service", "kubernetes", "-n", "default", "-o", path])?;
     let tenant = session.client.tenant().await?;
     let host = ResourceKind::Host.resource(&tenant, &import.name)?;
-    let earlier = check_name(session, import, &host).await?;
+    let known = match ResourceKind::Host.get(&session.client, &host).await {
+        Err(failure) if failure.code == "NOT_FOUND" => Value::Null,
+        found => found?,
+    };
+    let earlier = number(&known["contact"]["session"]);
+    // `host replace` has taken the key of its machine.
+    let is_replaced = earlier > 0 && !known["agent_key"].is_string();
+    check_name(import, earlier > 0 && !is_replaced)?;
+    let folders = backups::folders(import, &known, nodes)?;
     let registry = RegistryClient::open(&session.client, &tenant).await?;
     let image = match &import.image {
         Some(image) => image.clone(),
-        None => image::pushed(&registry, &architectures).await?,
+        None => image::pushed(&registry, &architectures, !folders.is_empty()).await?,
     };
     let kind = v1::token_kind::Kind::Agent(v1::AgentToken {
         tenant: tenant.clone(),
+        host: is_replaced.then(|| import.name.clone()),
         ..Default::default()
     });
     let join = token::created(&session.client, kind, (None, 1)).await?.token;
@@ -162,12 +181,30 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
         ));
     }
     import.apply(&account(&registry, (&join, &proxy), &api))?;
-    import.apply(&deployment(import, &image, (&session.client.addresses(), registry.address())))?;
+    let servers = session.client.addresses();
+    import.apply(&deployment(import, &image, &folders, (&servers, registry.address())))?;
+    if !folders.is_empty() {
+        say(&format!("the agent runs as root, and backs up claims in {}", folders.join(", ")));
+    }
     say(&format!("installed {image} in namespace {NAMESPACE}; waiting for the agent"));
+    await_agent(session, import, &host, earlier).await?;
+    if import.mirror {
+        say(&mirror::instructions());
+    }
+    Ok(())
+}
+
+/// Waits until the host has a session after the `earlier` one.
+async fn await_agent(
+    session: &Session,
+    import: &ImportFlags,
+    host: &str,
+    earlier: u64,
+) -> Result<(), Failure> {
     let mut poll = Poll::new(session, import.wait);
     loop {
-        match ResourceKind::Host.get(&session.client, &host).await {
-            Ok(host) if number(&host["contact"]["session"]) > earlier => break,
+        match ResourceKind::Host.get(&session.client, host).await {
+            Ok(host) if number(&host["contact"]["session"]) > earlier => return Ok(()),
             Err(failure) if failure.code != "NOT_FOUND" => return Err(failure),
             Ok(_) | Err(_) => {}
         }
@@ -175,10 +212,6 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
             return Err(silent(import));
         }
     }
-    if import.mirror {
-        say(&mirror::instructions());
-    }
-    Ok(())
 }
 
 /// Rejects a Helm that the agent could not use.
@@ -189,14 +222,8 @@ fn check_helm() -> Result<(), Failure> {
     })
 }
 
-/// Rejects an invalid name, the name of another machine, and a second name for a Kubernetes cluster. Returns the
-/// number of the host's last session.
-async fn check_name(session: &Session, import: &ImportFlags, host: &str) -> Result<u64, Failure> {
-    let last = match ResourceKind::Host.get(&session.client, host).await {
-        Ok(host) => number(&host["contact"]["session"]),
-        Err(failure) if failure.code == "NOT_FOUND" => 0,
-        Err(failure) => return Err(failure),
-    };
+/// Rejects the name of another machine, and a second name for a Kubernetes cluster.
+fn check_name(import: &ImportFlags, has_machine: bool) -> Result<(), Failure> {
     let path = "jsonpath={.spec.template.spec.containers[0].args[*]}";
     let flags = import.ask(&[
         "get",
@@ -213,11 +240,11 @@ async fn check_name(session: &Session, import: &ImportFlags, host: &str) -> Resu
             format!("this Kubernetes cluster was imported as {name}"),
             "use that name, or remove its agent: docs/charts.md",
         ),
-        None if last > 0 => (
+        None if has_machine => (
             format!("another machine has joined as host {}", import.name),
-            "choose another name, or delete that host",
+            "choose another name; if that machine is dead, run `muster host replace` first",
         ),
-        _ => return Ok(last),
+        _ => return Ok(()),
     };
     Err(Failure::usage(message, remedy).at("name"))
 }
@@ -283,7 +310,12 @@ fn account(registry: &RegistryClient, (join, proxy): (&str, &str), api: &str) ->
     ]})
 }
 
-fn deployment(import: &ImportFlags, image: &str, (servers, registry): (&[&str], &str)) -> Value {
+fn deployment(
+    import: &ImportFlags,
+    image: &str,
+    folders: &[String],
+    (servers, registry): (&[&str], &str),
+) -> Value {
     let kept = format!("{NAMESPACE}/{AGENT}");
     let mut arguments = vec!["agent", "run", "--data", "/data/agent", "--host", &import.name];
     arguments.extend(["--kubeconfig", "/etc/muster/kubeconfig"]);
@@ -295,6 +327,8 @@ fn deployment(import: &ImportFlags, image: &str, (servers, registry): (&[&str], 
     let variables = variables.map(|(name, key)| {
         json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": "muster-join", "key": key } } })
     });
+    let mut variables = variables.to_vec();
+    variables.push(json!({ "name": backups::VARIABLE, "value": folders.join(":") }));
     let container = json!({
         "name": "agent", "image": image, "args": arguments,
         "env": variables,
@@ -317,8 +351,19 @@ fn deployment(import: &ImportFlags, image: &str, (servers, registry): (&[&str], 
             { "name": "settings", "configMap": { "name": AGENT } },
         ],
     });
+    if import.mirror || !folders.is_empty() {
+        // Images and copies of data have to outlast the pod. Only root keeps their owners, and gets the mirror's port.
+        let path = format!("/var/lib/muster-imports/{}", import.name);
+        pod["volumes"][0] =
+            json!({ "name": "data", "hostPath": { "path": path, "type": "DirectoryOrCreate" } });
+        pod["securityContext"] = json!({ "runAsUser": 0, "runAsGroup": 0 });
+        pod["priorityClassName"] = "system-node-critical".into();
+    }
     if import.mirror {
-        mirror::add_to(&mut pod, &import.name);
+        mirror::add_to(&mut pod);
+    }
+    if !folders.is_empty() {
+        backups::add_to(&mut pod, folders);
     }
     object(
         "apps/v1",

@@ -21,8 +21,8 @@ use std::time::Duration;
     muster host replace till-17 --with spare-2 --wait\n  \
     muster host replace till-17 --empty shop/north/cache\n\
     \n\
-    The old machine is barred. Without --with, run the printed command as root on the\n\
-    new machine; repeat this command if you need another one. Jobs start once their\n\
+    The old machine is barred. Without --with, run the printed commands for the new\n\
+    machine; repeat this command if you need another token. Jobs start once their\n\
     data is back.")]
 pub struct Arguments {
     /// Name of the host whose machine is dead
@@ -69,10 +69,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
     };
     let mut plan = send(true, 0).await?;
     show(session, &plan)?;
-    let mut line = None;
+    let mut line: Option<String> = None;
     if !session.dry_run {
         // A failure to get the line must come before the machine is barred.
-        if arguments.spare.is_none() {
+        line.clone_from(&plan.agent_command);
+        if arguments.spare.is_none() && line.is_none() && plan.import_command.is_none() {
             line = Some(install_line(session, &tenant, name, &plan.allow).await?);
         }
         volume::need_consent(session, &format!("this bars the machine of host {name}"))?;
@@ -193,11 +194,28 @@ fn print_result(
     let by = arguments.spare.as_ref().map(|spare| format!(" by {spare}")).unwrap_or_default();
     let outcome = session.client.json(&plan.outcome.clone().unwrap_or_default())?;
     session.printer.outcome(&outcome, &session.done(&format!("replaced{by}")))?;
-    let Some(line) = line else { return Ok(()) };
+    if session.dry_run {
+        return Ok(());
+    }
     let needs = match restored(plan).count() as u64 {
         0 => String::new(),
         number => format!(". It needs restic to restore {}", count(number, "volume")),
     };
-    session.printer.say(&format!("Run this as root on the new machine{needs}:"));
-    session.printer.text(&format!("{line}\n"))
+    let first = match (&plan.agent_command, &plan.import_command) {
+        (None, _) => "Run this as root on the new machine",
+        (_, None) => "Run this for the new Kubernetes cluster, with the old agent's other flags",
+        _ => "Or, if the agent ran outside Kubernetes, run this with the old agent's other flags",
+    };
+    let first = format!("{first}{needs}");
+    for (text, command) in [
+        ("Import the new Kubernetes cluster under the same name", &plan.import_command),
+        (first.as_str(), &line),
+        ("Once the machine has joined, install its Kubernetes", &plan.kubernetes_command),
+    ] {
+        if let Some(command) = command {
+            session.printer.say(&format!("{text}:"));
+            session.printer.text(&format!("{command}\n"))?;
+        }
+    }
+    Ok(())
 }

@@ -3,7 +3,7 @@
 use crate::{command::Session, failure::Failure, node_channel::NodeChannel, retry::CallKind};
 use api::{
     forward::{PART_BYTES, close_in_order, failed},
-    limits::HOST_WAIT_MAX,
+    limits::{HOST_WAIT_MAX, PODS_WAIT_MAX},
     rpc, v1,
 };
 use std::{cell::Cell, io::ErrorKind, time::Duration};
@@ -60,7 +60,8 @@ impl Connection {
         // No data has been sent yet, so another node may be tried whatever became of this try.
         let tried = client.retry(CallKind::Read, Some(TRY_TIMEOUT), client.timeout, send);
         let (input, mut output) = Box::pin(tried).await?;
-        let answer = timeout(client.timeout + HOST_WAIT_MAX, receive(&mut output)).await;
+        let for_pod = if first.pod.is_empty() { Duration::ZERO } else { PODS_WAIT_MAX };
+        let answer = timeout(client.timeout + HOST_WAIT_MAX + for_pod, receive(&mut output)).await;
         let answer = answer.map_err(|_| broken("the host did not answer in time"))??;
         Ok(Self { opened: answer.opened.unwrap_or_default(), input, output })
     }

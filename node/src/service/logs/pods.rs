@@ -6,7 +6,7 @@ use api::{reason::bad_field, v1};
 use consensus::Ledger;
 use futures::{TryStreamExt, stream};
 use model::{DriverKind, JobKey, is_pod_name};
-use node_core::{NodeContext, grpc_status::rejected};
+use node_core::{NodeContext, grpc_status::rejected, rows::node_of_agent};
 use node_sessions::Sessions;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -50,10 +50,15 @@ pub(super) async fn list(
         let mut output = work_on(sessions, (&host, node), first, Box::pin(stream::empty())).await?;
         while let Some(message) = output.try_next().await? {
             if let Some(pods) = message.pods {
-                return Ok(pods);
+                return Ok(Some(pods));
             }
         }
-        Err(api::status::host_not_connected())
+        Ok::<_, Status>(None)
     };
-    timeout_at(deadline, answer).await.unwrap_or_else(|_| Err(api::status::host_not_connected()))
+    if let Some(pods) = timeout_at(deadline, answer).await.unwrap_or(Ok(None))? {
+        return Ok(pods);
+    }
+    sessions.context().ledger.read(|state| node_of_agent(state, &host.0, &host.1))?;
+    let message = format!("the Kubernetes of host {} did not list the pods in time", host.1);
+    Err(api::status::host_silent(&message))
 }

@@ -174,6 +174,7 @@ impl ResourceApi {
                 .collect(),
             allow,
             keeps_name: keeps_name.then_some(true),
+            ..super::successor::commands(&before, &request, keeps_name)
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The image of the agent: this program, `helm` and `kubectl` with their libraries, and nothing else.
+//! The image of the agent: this program and those that it calls, with their libraries and the public authorities.
 
 use crate::{
     chart::output_of,
@@ -21,11 +21,18 @@ const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 /// The folder of the libraries in the image.
 const LIBRARIES: &str = "lib/muster";
+/// The places of the certificates that log sinks and backup repositories need. The image has them at the first.
+const AUTHORITIES: [&str; 3] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+];
 
 /// Pushes the image if the registry does not have it, and returns its name.
 pub(super) async fn pushed(
     registry: &RegistryClient,
     architectures: &str,
+    has_backups: bool,
 ) -> Result<String, Failure> {
     let own = match env::consts::ARCH {
         "x86_64" => "amd64",
@@ -39,7 +46,7 @@ pub(super) async fn pushed(
             "run the command on a machine of that architecture, or name an image with --image";
         return Err(Failure::usage(message, remedy).at("image"));
     }
-    let files = files()?;
+    let files = files(has_backups)?;
     let unreadable = |error: io::Error| {
         let message = format!("cannot build the agent's image: {error}");
         Failure::of(exit::ERROR, "IMAGE", message, "check that helm and kubectl can be read")
@@ -67,7 +74,7 @@ pub(super) async fn pushed(
 }
 
 /// The files of the image, by their paths in it.
-fn files() -> Result<BTreeMap<PathBuf, PathBuf>, Failure> {
+fn files(has_backups: bool) -> Result<BTreeMap<PathBuf, PathBuf>, Failure> {
     let missing = |program: &str| {
         let message = format!("the agent needs {program}, which is not installed on this machine");
         Failure::usage(message, &format!("install {program}, or name an image with --image"))
@@ -76,16 +83,22 @@ fn files() -> Result<BTreeMap<PathBuf, PathBuf>, Failure> {
     let own = env::current_exe().map_err(|_| missing("muster"))?;
     let mut files = BTreeMap::from([(PathBuf::from("bin/muster"), own)]);
     let folders = env::var_os("PATH").unwrap_or_default();
-    for program in ["helm", "kubectl"] {
-        let found = env::split_paths(&folders)
-            .map(|folder| folder.join(program))
-            .find(|path| path.is_file());
-        files.insert(Path::new("bin").join(program), found.ok_or_else(|| missing(program))?);
+    let find = |program: &str| {
+        env::split_paths(&folders).map(|folder| folder.join(program)).find(|path| path.is_file())
+    };
+    for program in ["helm", "kubectl"].into_iter().chain(has_backups.then_some("restic")) {
+        let found = find(program).ok_or_else(|| missing(program))?;
+        files.insert(Path::new("bin").join(program), found);
     }
+    // Only SFTP repositories need it.
+    files.extend(find("ssh").filter(|_| has_backups).map(|ssh| (PathBuf::from("bin/ssh"), ssh)));
     for program in files.clone().into_values() {
         // It fails for a program without libraries.
         let listed = output_of(Command::new("ldd").arg(&program)).unwrap_or_default();
         files.extend(String::from_utf8_lossy(&listed).lines().filter_map(library));
+    }
+    if let Some(found) = AUTHORITIES.into_iter().map(PathBuf::from).find(|path| path.is_file()) {
+        files.insert(PathBuf::from(&AUTHORITIES[0][1..]), found);
     }
     Ok(files)
 }
@@ -122,6 +135,12 @@ fn layer(files: &BTreeMap<PathBuf, PathBuf>) -> io::Result<(Vec<u8>, Digest)> {
         archive.append_data(&mut header, path, bytes)
     };
     add(Path::new("tmp/"), (tar::EntryType::Directory, 0o1777), &[])?;
+    // ssh refuses to run as a user without a name.
+    add(
+        Path::new("etc/passwd"),
+        (tar::EntryType::Regular, 0o644),
+        b"root:x:0:0::/tmp:/bin/false\n",
+    )?;
     for (place, path) in files {
         add(place, (tar::EntryType::Regular, 0o755), &fs::read(path)?)?;
     }

@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use artifact::chart::pods::MIRROR;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub(super) fn check_nodes(nodes: usize) -> Result<(), Failure> {
     if nodes == 1 {
@@ -14,15 +14,8 @@ pub(super) fn check_nodes(nodes: usize) -> Result<(), Failure> {
         .at("mirror"))
 }
 
-/// Changes the agent's pod. Its images have to outlast it, because the node may restart without a link. Only root gets
-/// the mirror's port, and unpacks layers with their owners.
-pub(super) fn add_to(pod: &mut Value, host: &str) {
-    let folder =
-        json!({ "path": format!("/var/lib/muster-imports/{host}"), "type": "DirectoryOrCreate" });
-    pod["volumes"][0] = json!({ "name": "data", "hostPath": folder });
+pub(super) fn add_to(pod: &mut Value) {
     pod["hostNetwork"] = true.into();
-    pod["securityContext"] = json!({ "runAsUser": 0, "runAsGroup": 0 });
-    pod["priorityClassName"] = "system-node-critical".into();
     if let Some(arguments) = pod["containers"][0]["args"].as_array_mut() {
         arguments.push("--mirror".into());
     }
