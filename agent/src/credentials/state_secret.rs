@@ -1,8 +1,8 @@
 //! Keeps the small files of the agent's folder in a Secret of its Kubernetes cluster: for an agent in a pod, whose
 //! folder ends with the pod.
 //!
-//! They are its identity, the known control nodes, and the specification and state of each job. Control sends the rest
-//! again. The values of charts stay out, because a Secret holds 1 MiB.
+//! They are its identity, the known control nodes, the progress of log sinks, and the specification and state of each job.
+//! Control sends the rest again. The values of charts stay out, because a Secret holds 1 MiB.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -19,6 +19,7 @@ use tokio::time::sleep;
 use crate::config::AgentConfig;
 use crate::driver::{Cause, DriverError};
 use crate::drivers::helm::{Kubernetes, NOTES, PullSecrets, REVISION};
+use crate::host::naming::{LOG_SINKS, SENT};
 
 /// Time between two looks at the files.
 const EVERY: Duration = Duration::from_secs(2);
@@ -118,6 +119,9 @@ fn read(data: &Path) -> Files {
     add("servers.json".to_owned());
     for name in names("identity").into_iter().filter(|name| !name.starts_with('.')) {
         add(format!("identity/{name}"));
+    }
+    for name in names(LOG_SINKS).into_iter().filter(|name| name.ends_with(SENT)) {
+        add(format!("{LOG_SINKS}/{name}"));
     }
     for job in names("jobs") {
         [SPEC, STATE, REVISION, NOTES]

@@ -4,9 +4,11 @@ use std::path::{Path, PathBuf};
 
 use api::v1;
 use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::process::Child;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::{DriverError, JobCommand, JobId, JobSpec, SecretVariable, Winsize};
 
@@ -32,6 +34,35 @@ impl Drop for PodLog {
     }
 }
 
+/// The place of a container in a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ContainerName {
+    pub(crate) namespace: String,
+    pub(crate) pod: String,
+    pub(crate) name: String,
+}
+
+/// A container that has run, and so has a log.
+#[derive(Clone, Debug)]
+pub struct StartedContainer {
+    pub(crate) name: ContainerName,
+    /// Tells its pod from a later one of the same name.
+    pub(crate) pod_uid: String,
+    pub(crate) restarts: i64,
+    pub(crate) is_running: bool,
+}
+
+/// A part of a container's output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ContainerOutput {
+    /// That of the run before the last restart.
+    Previous,
+    /// That of the last run until now.
+    Stored,
+    /// That of the last run until it ends, or for some minutes.
+    Followed,
+}
+
 /// Reaches the pods of a job's release, and no others. Errors: `Spec` for another pod.
 pub trait Pods: Send + Sync {
     /// Lets the cluster pull the new images of a version, and changes nothing else. It waits as long as they are being
@@ -53,6 +84,25 @@ pub trait Pods: Send + Sync {
         place: &'a v1::PodContainer,
         follow: bool,
     ) -> BoxFuture<'a, Result<PodLog, DriverError>>;
+
+    /// The containers that have a log.
+    fn containers<'a>(
+        &'a self,
+        job: &'a JobId,
+    ) -> BoxFuture<'a, Result<Vec<StartedContainer>, DriverError>>;
+
+    /// When one of the pods may have changed last; `None` if that is unknown. It does not ask the cluster.
+    fn changed_at<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Option<Instant>>;
+
+    /// Appends the lines after `since` that the log in a folder lacks. The container is one that
+    /// [`containers`](Self::containers) has just returned.
+    fn append_log<'a>(
+        &'a self,
+        container: &'a ContainerName,
+        output: ContainerOutput,
+        folder: &'a Path,
+        since: model::Timestamp,
+    ) -> BoxFuture<'a, Result<(), DriverError>>;
 
     /// Runs a command in a container, with a terminal of this size if one is given.
     fn run<'a>(

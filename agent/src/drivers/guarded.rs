@@ -43,7 +43,7 @@ mod config;
 mod connect;
 mod data;
 mod detect;
-mod former;
+pub(crate) mod former;
 mod hang;
 mod host_access;
 mod launch;

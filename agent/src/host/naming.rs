@@ -27,6 +27,14 @@ pub(crate) const JOBS: &str = "jobs";
 pub(crate) const CACHE: &str = "cache";
 /// The folder with the logs of removed jobs, in the agent's folder.
 pub(crate) const FORMER_LOGS: &str = "former-logs";
+/// The folder with copies of the logs of containers in pods, for the log sinks.
+pub(crate) const POD_LOGS: &str = "pod-logs";
+/// The folder with those of pods that are gone.
+pub(crate) const FORMER_POD_LOGS: &str = "former-pod-logs";
+/// The folder with the orders and the positions of all log sinks.
+pub(crate) const LOG_SINKS: &str = "log-sinks";
+/// The ending of a file in it with a time before which a sink has all lines of pods.
+pub(crate) const SENT: &str = "sent";
 /// The file beside a job's logs that names them for the log sinks.
 pub(crate) const LOG_LABEL: &str = "log-label.json";
 /// The file beside a removed job's logs with the uid of its deployment.

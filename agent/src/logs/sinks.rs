@@ -3,7 +3,7 @@
 //! Each sink has a task (`worker`) that only reads the guards' log files, which are its buffer. So a sink that fails or
 //! hangs holds up nothing else. `label` says whose output a folder has, `reader` and `lines` collect the oldest unsent
 //! lines, `otlp` and `syslog` send them, and `positions` remembers how far a sink has confirmed each log.
-//! `rejections` finds the lines that a sink does not take.
+//! `rejections` finds the lines that a sink does not take. `pods` makes such files for the pods of charts.
 //!
 //! Only real hosts get sinks, so this module uses files and the network directly.
 
@@ -12,6 +12,7 @@ mod delivery;
 pub(crate) mod label;
 mod lines;
 mod otlp;
+pub(crate) mod pods;
 mod positions;
 mod reader;
 mod rejections;
@@ -36,17 +37,19 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::delivery::SinkFailure;
+use self::pods::PodCollectors;
+use self::positions::PositionFiles;
 use self::worker::SinkWorker;
 use super::Masks;
 use crate::config::LogForwardingConfig;
-use crate::host::naming::{FORMER_LOGS, LOG_LABEL, LOG_OWNER};
+use crate::host::naming::{
+    FORMER_LOGS, FORMER_POD_LOGS, LOG_LABEL, LOG_OWNER, LOG_SINKS, POD_LOGS,
+};
 use crate::host_files::{blocking, load};
 
-/// The folder with the orders and the positions of all sinks, in the agent's folder.
-const FOLDER: &str = "log-sinks";
 const ORDERS: &str = "orders.json";
-/// Files with positions that are kept for sinks that may select this host again. A sink has two.
-const FORMER_FILES_MAX: usize = 2 * model::limits::LOG_SINKS_MAX;
+/// Files with positions that are kept for sinks that may select this host again. A sink has three.
+const FORMER_FILES_MAX: usize = 3 * model::limits::LOG_SINKS_MAX;
 
 /// Returns the present value of a key of a secret.
 pub(crate) type SecretReader =
@@ -98,6 +101,8 @@ impl SinkOrder {
 struct RunningSink {
     order: watch::Sender<SinkOrder>,
     failure: watch::Receiver<Option<SinkFailure>>,
+    /// It had the older lines of pods when its task began.
+    sent_before: Timestamp,
     /// Dropping the set ends the task.
     _task: JoinSet<()>,
 }
@@ -106,6 +111,7 @@ struct RunningSink {
 #[derive(Default)]
 pub(crate) struct LogSinks {
     sinks: BTreeMap<String, RunningSink>,
+    pub(crate) pods: PodCollectors,
     /// Whether the disk has other orders.
     is_unsaved: bool,
     /// The problems as [`has_new_problems`](Self::has_new_problems) last saw them.
@@ -115,7 +121,7 @@ pub(crate) struct LogSinks {
 impl LogSinks {
     /// The orders that an earlier run has saved.
     pub(crate) async fn saved_orders(data: &Path) -> Vec<SinkOrder> {
-        let path = data.join(FOLDER).join(ORDERS);
+        let path = data.join(LOG_SINKS).join(ORDERS);
         blocking(move || Ok(load(&path).unwrap_or_default())).await.unwrap_or_default()
     }
 
@@ -151,11 +157,12 @@ impl LogSinks {
                 continue;
             }
             let id = order.id.clone();
+            let sent_before = PositionFiles::new(&host.data, &id, &host.boot_id).sent_before();
             let (order, orders) = watch::channel(order);
             let (problem, failure) = watch::channel(None);
             let mut task = JoinSet::new();
             task.spawn(Box::pin(SinkWorker::new(host.clone(), orders, problem).run()));
-            self.sinks.insert(id, RunningSink { order, failure, _task: task });
+            self.sinks.insert(id, RunningSink { order, failure, sent_before, _task: task });
         }
     }
 
@@ -166,7 +173,7 @@ impl LogSinks {
         }
         let orders: Vec<SinkOrder> =
             self.sinks.values().map(|sink| sink.order.borrow().clone()).collect();
-        let folder = data.join(FOLDER);
+        let folder = data.join(LOG_SINKS);
         match blocking(move || write_orders(&folder, &orders)).await {
             Ok(()) => self.is_unsaved = false,
             Err(error) => tracing::warn!(%error, "could not save the log sinks of this host"),
@@ -175,6 +182,17 @@ impl LogSinks {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.sinks.is_empty()
+    }
+
+    /// The time from which some sink needs the output of a deployment's pods; `None` if none wants it.
+    pub(crate) fn wanted_since(&self, deployment: &Name) -> Option<Timestamp> {
+        let since = |sink: &RunningSink| {
+            let order = sink.order.borrow();
+            let wanted = &order.sink.deployments;
+            (wanted.is_empty() || wanted.contains(deployment))
+                .then_some(order.created_at.max(sink.sent_before))
+        };
+        self.sinks.values().filter_map(since).min()
     }
 
     /// The secrets and keys with which the sinks log in.
@@ -244,5 +262,6 @@ pub(crate) fn forget(data: &Path) -> io::Result<()> {
         removed(fs::remove_file(dir.join(LOG_OWNER)))?;
         removed(fs::remove_file(dir.join(LOG_LABEL)))?;
     }
-    removed(fs::remove_dir_all(data.join(FOLDER)))
+    let folders = [POD_LOGS, FORMER_POD_LOGS, LOG_SINKS];
+    folders.iter().try_for_each(|folder| removed(fs::remove_dir_all(data.join(folder))))
 }

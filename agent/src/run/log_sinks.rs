@@ -1,5 +1,6 @@
 //! Connects the main loop with the tasks that send logs to sinks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -9,7 +10,8 @@ use model::{Component, DriverKind, Facts, JobKey, Name, Revision, Version};
 use storage::Disk;
 
 use super::AgentLoop;
-use crate::host::add_component;
+use crate::host::{add_component, naming};
+use crate::logs::sinks::pods::WantedRelease;
 use crate::logs::sinks::{ForwardingHost, LogSinks, SinkOrder, label::label_logs};
 use crate::reconcile::ActiveStep;
 
@@ -39,6 +41,29 @@ impl<D: Disk> AgentLoop<D> {
             label_logs(&self.config.data, self.running_versions()).await;
         }
         self.log_sinks.save(&self.config.data).await;
+    }
+
+    /// Copies the output of the releases that a sink wants.
+    pub(super) async fn follow_pod_logs(&mut self) {
+        if self.deps.driver.pods().is_none() {
+            return;
+        }
+        let mut wanted = BTreeMap::new();
+        for (key, _) in self.log.state().jobs() {
+            let Some(workload) = self.started_workload(key) else { continue };
+            let is_own_chart =
+                workload.driver == DriverKind::Helm && key.tenant == self.deps.tenant;
+            let since = self.log_sinks.wanted_since(&key.deployment).filter(|_| is_own_chart);
+            let Some(since) = since else { continue };
+            let Some(job) = naming::job_id(key) else { continue };
+            // An agent in a new pod finds its releases before it has the values for their masks.
+            let (secrets, images) = (&self.executor.secrets, &*self.executor.images);
+            if self.log_sinks.pods.has(&job) || secrets.keep_for_log(&job, workload, images).await {
+                let version = workload.version.clone();
+                wanted.insert(job, WantedRelease { key: key.clone(), version, since });
+            }
+        }
+        self.log_sinks.pods.follow(wanted, &self.deps.driver, &self.config.data);
     }
 
     /// Tells control when a sink begins to fail, and when it works again.

@@ -41,15 +41,25 @@ impl<D: Disk> AgentLoop<D> {
         Arc::new(move |job: &JobId| executor.secrets.mask_of(job))
     }
 
+    /// The workload with which a job was started. An agent in a new pod knows only the order of a release that it finds.
+    pub(super) fn started_workload(&self, key: &model::JobKey) -> Option<&Workload> {
+        let job = self.log.state().job(key)?;
+        if let Some(launch) = &job.launch {
+            return Some(&launch.workload);
+        }
+        let ordered: &Workload = &job.order.as_ref()?.scheduled.workload;
+        self.found.contains_key(key).then_some(ordered)
+    }
+
     /// Keeps the values of the jobs that guards have, which an earlier agent may have started. Returns the jobs that have
     /// a value which this host lacks.
     pub(super) async fn keep_secrets_for_logs(&self) -> Vec<JobId> {
         let mut lacking = Vec::new();
         for key in self.found.keys() {
-            let launch = self.log.state().job(key).and_then(|job| job.launch.as_ref());
-            let (Some(launch), Some(job)) = (launch, naming::job_id(key)) else { continue };
+            let Some(workload) = self.started_workload(key) else { continue };
+            let Some(job) = naming::job_id(key) else { continue };
             let images = &*self.executor.images;
-            if !self.executor.secrets.keep_for_log(&job, &launch.workload, images).await {
+            if !self.executor.secrets.keep_for_log(&job, workload, images).await {
                 lacking.push(job);
             }
         }
@@ -68,7 +78,13 @@ impl<D: Disk> AgentLoop<D> {
                 continue;
             };
             let ends = self.deps.driver.log_ends(&former, LogStream::Stdout).await;
-            if ends.is_err_and(|error| error.cause() == Cause::Unknown) {
+            let has_pod_logs = || {
+                self.deps.driver.pods().is_some()
+                    && JobId::new(job.as_str()).is_ok_and(|job| {
+                        crate::logs::sinks::pods::has_logs(&self.config.data, &job)
+                    })
+            };
+            if ends.is_err_and(|error| error.cause() == Cause::Unknown) && !has_pod_logs() {
                 self.executor.secrets.forget_log(&job).await;
             }
         }

@@ -95,7 +95,8 @@ fn move_logs(from: &Path, to: &Path, owner: Option<Uid>) -> io::Result<()> {
     owner.map_or(Ok(()), |owner| write_json_volatile(&to.join(LOG_OWNER), &owner))
 }
 
-fn prune(all: &Path) -> io::Result<()> {
+/// Deletes the oldest logs in a folder that has too many.
+pub(crate) fn prune(all: &Path) -> io::Result<()> {
     let mut jobs = Vec::new();
     for entry in fs::read_dir(all)? {
         let entry = entry?;

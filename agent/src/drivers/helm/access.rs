@@ -2,6 +2,7 @@
 
 mod log;
 
+use std::path::Path;
 use std::time::Duration;
 
 use api::v1;
@@ -11,11 +12,12 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::Child;
+use tokio::time::Instant;
 
 use super::release::HelmRelease;
 use super::workloads::{Workloads, containers_of, identity, number, text};
 use super::{HelmDriver, conditions, has_release, manifest, pods, programs};
-use crate::driver::pods::{PodLog, Pods};
+use crate::driver::pods::{ContainerName, ContainerOutput, PodLog, Pods, StartedContainer};
 use crate::driver::{Cause, DriverError, JobCommand, JobId, JobSpec, SecretVariable, Winsize};
 use crate::drivers::guarded::command::{open_terminal, with_pipes, with_terminal};
 
@@ -161,6 +163,24 @@ fn container_of<'a>(pod: &'a Value, place: &v1::PodContainer) -> Result<&'a str,
     )
 }
 
+fn started(pod: &Value) -> impl Iterator<Item = StartedContainer> {
+    let (_, namespace, name) = identity(pod);
+    let has_run = |status: &&Value| {
+        let runs = ["/state/running", "/state/terminated", "/lastState/terminated"];
+        runs.iter().any(|run| status.pointer(run).is_some())
+    };
+    containers_of(pod).filter(has_run).map(move |status| StartedContainer {
+        name: ContainerName {
+            namespace: namespace.to_owned(),
+            pod: name.to_owned(),
+            name: text(status, "/name").to_owned(),
+        },
+        pod_uid: text(pod, "/metadata/uid").to_owned(),
+        restarts: number(status, "/restartCount"),
+        is_running: status.pointer("/state/running").is_some(),
+    })
+}
+
 fn described(pod: &Value) -> v1::Pod {
     let reason = |status: &Value| {
         let reasons =
@@ -217,6 +237,33 @@ impl Pods for HelmDriver {
         follow: bool,
     ) -> BoxFuture<'a, Result<PodLog, DriverError>> {
         self.copy_log(job, place, follow).boxed()
+    }
+
+    fn containers<'a>(
+        &'a self,
+        job: &'a JobId,
+    ) -> BoxFuture<'a, Result<Vec<StartedContainer>, DriverError>> {
+        let list = |pods: Vec<Value>| Vec::from_iter(pods.iter().take(PODS_MAX).flat_map(started));
+        self.pods_of(job).map(move |pods| pods.map(list)).boxed()
+    }
+
+    fn changed_at<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Option<Instant>> {
+        async move {
+            let (release, notes) = (HelmRelease::of(&self.spec(job).ok()?), self.notes(job));
+            let mut known = self.known.lock().await;
+            known.listings.last_change(&notes.namespaces(&release))
+        }
+        .boxed()
+    }
+
+    fn append_log<'a>(
+        &'a self,
+        container: &'a ContainerName,
+        output: ContainerOutput,
+        folder: &'a Path,
+        since: model::Timestamp,
+    ) -> BoxFuture<'a, Result<(), DriverError>> {
+        self.continue_log(container, output, folder, since).boxed()
     }
 
     fn run<'a>(

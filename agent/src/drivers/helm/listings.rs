@@ -42,6 +42,12 @@ impl Listings {
         self.releases = None;
     }
 
+    /// The last change of a pod in some namespaces; `None` without a watch.
+    pub(super) fn last_change(&mut self, namespaces: &BTreeSet<&str>) -> Option<Instant> {
+        let changes = self.changes.as_mut()?;
+        namespaces.iter().map(|namespace| changes.last(namespace)).max().flatten()
+    }
+
     /// Asks for the namespaces whose answers are too old. Returns the time of the newest answer.
     pub(super) async fn renew(
         &mut self,

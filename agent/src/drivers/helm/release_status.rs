@@ -37,7 +37,7 @@ const COMPARE_AGAIN: Duration = Duration::from_secs(30);
 /// Answers of the cluster.
 #[derive(Default)]
 pub(super) struct ClusterCache {
-    listings: Listings,
+    pub(super) listings: Listings,
     findings: BTreeMap<JobId, Finding>,
     /// The jobs that this agent has followed without a gap, in which their nodes might have restarted.
     pub(super) followed: BTreeSet<JobId>,

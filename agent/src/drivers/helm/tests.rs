@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use serde_json::{Value, json};
 
 mod images;
+mod pod_logs;
 mod updates;
 
 use super::*;
@@ -35,6 +36,7 @@ helm*) [ -f hangs ] && exec sleep 60; cat >input; [ -f error ] && { cat error >&
 "kubectl get --ignore-not-found -f"*) cat resources ;;
 "kubectl create -f -"*) cat >pod; [ -f refusal ] && { cat refusal >&2; exit 1; }; cat pulling ;;
 "kubectl get namespace"*) echo '{"kind": "Namespace"}' ;;
+"kubectl logs --timestamps"*) cat log; [ ! -f broken ] ;;
 "kubectl logs"*) echo "no database" ;;
 "kubectl replace"*) cat >secret ;;
 "kubectl config"*) echo {} ;;

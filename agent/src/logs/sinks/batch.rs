@@ -6,6 +6,7 @@ use std::sync::Arc;
 use model::{JobKey, Name, Version};
 
 use super::label::Offset;
+use crate::driver::pods::ContainerName;
 
 /// About the bytes that a protocol adds to a line.
 const OVERHEAD_BYTES: usize = 200;
@@ -20,8 +21,9 @@ pub(super) struct Source {
     pub(super) key: JobKey,
     /// Empty if it is unknown.
     pub(super) version: Version,
-    /// `stdout` or `stderr`.
+    /// `stdout` or `stderr`. Empty for a pod, whose streams Kubernetes mixes.
     pub(super) stream: &'static str,
+    pub(super) container: Option<ContainerName>,
 }
 
 /// The host that sends a batch.

@@ -12,6 +12,7 @@ use guard::logs::{self, LogStream};
 use model::{JobKey, Version};
 use serde::{Deserialize, Serialize};
 
+use crate::driver::pods::ContainerName;
 use crate::host::naming::{self, JOBS, LOG_LABEL};
 use crate::host_files::{blocking, load_intact};
 
@@ -32,6 +33,9 @@ pub(super) struct LogLabel {
     pub(super) key: JobKey,
     /// The versions that have run, oldest first, each with the beginning of its output.
     versions: Vec<(Version, [Offset; 2])>,
+    /// Set for the copy of a log that Kubernetes has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) container: Option<ContainerName>,
 }
 
 impl LogLabel {
@@ -42,7 +46,12 @@ impl LogLabel {
 
     /// Notes that the output from now on comes from this version.
     pub(super) fn write(dir: &Path, key: &JobKey, version: &str, now_ms: u64) -> io::Result<()> {
-        let new = || Self { id: format!("{key}@{now_ms}"), key: key.clone(), versions: Vec::new() };
+        let new = || Self {
+            id: format!("{key}@{now_ms}"),
+            key: key.clone(),
+            versions: Vec::new(),
+            container: None,
+        };
         let mut label = Self::read(dir)?.unwrap_or_else(new);
         if label.versions.last().is_some_and(|(last, _)| last == version) {
             return Ok(());
@@ -53,6 +62,26 @@ impl LogLabel {
             label.versions.remove(0);
         }
         // A start must not wait for a sync. The label is synced before a position in its log is.
+        write_json_volatile(&dir.join(LOG_LABEL), &label)
+    }
+
+    /// Labels the log of a container in a pod, unless it has a label.
+    pub(super) fn write_for_pod(
+        dir: &Path,
+        key: &JobKey,
+        version: &str,
+        container: &ContainerName,
+    ) -> io::Result<()> {
+        if Self::read(dir)?.is_some() {
+            return Ok(());
+        }
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        let label = Self {
+            id: format!("{name}@{}", guard::files::wall_ms()),
+            key: key.clone(),
+            versions: vec![(version.to_owned(), [(0, 0); 2])],
+            container: Some(container.clone()),
+        };
         write_json_volatile(&dir.join(LOG_LABEL), &label)
     }
 

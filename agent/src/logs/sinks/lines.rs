@@ -107,8 +107,9 @@ impl<'a> StreamLines<'a> {
         let (log, stream) = (self.log, self.stream);
         let source_at = |at: Offset| {
             let version = log.label.version_at(stream, at).to_owned();
-            let name = logs::stem(STREAMS[stream]);
-            Arc::new(Source { key: log.label.key.clone(), version, stream: name })
+            let container = log.label.container.clone();
+            let name = if container.is_some() { "" } else { logs::stem(STREAMS[stream]) };
+            Arc::new(Source { key: log.label.key.clone(), version, stream: name, container })
         };
         let mut at = (chunk.start.file, chunk.start.offset);
         let (mut source, mut used) = (source_at(at), 0);

@@ -11,13 +11,17 @@ use std::path::{Path, PathBuf};
 
 use guard::files::{read_json, write_json};
 use guard::logs::stem;
-use model::{JobKey, Name};
+use model::{JobKey, Name, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::FOLDER;
 use super::label::{Offset, STREAMS};
-use crate::host::naming::{self, FORMER_LOGS, JOBS, LOG_LABEL};
+use crate::host::naming::{
+    self, FORMER_LOGS, FORMER_POD_LOGS, JOBS, LOG_LABEL, LOG_SINKS, POD_LOGS, SENT,
+};
 use crate::host_files::load;
+
+/// The time before which a sink has all lines of pods lags by this much, and advances in steps of it.
+const SENT_STEP_MS: u64 = 180_000;
 
 /// The state of a log for one sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +42,9 @@ pub(super) struct Cursor {
     /// The first unsent byte of each stream.
     pub(super) at: [Offset; 2],
     pub(super) state: LogState,
+    /// The name of the folder, for the log of a pod.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) pod_folder: Option<String>,
 }
 
 /// The progress of one sink.
@@ -52,7 +59,7 @@ pub(super) struct Positions {
     pub(super) rejected: u64,
 }
 
-/// The two files of one sink.
+/// The files of one sink.
 pub(super) struct PositionFiles {
     data: PathBuf,
     sink_id: String,
@@ -65,7 +72,7 @@ impl PositionFiles {
     }
 
     fn path(&self, ending: &str) -> PathBuf {
-        self.data.join(FOLDER).join(format!("{}.{ending}", self.sink_id))
+        self.data.join(LOG_SINKS).join(format!("{}.{ending}", self.sink_id))
     }
 
     /// The newest valid positions. Without any, the sink begins anew.
@@ -79,12 +86,31 @@ impl PositionFiles {
 
     /// Keeps the positions for this boot. It writes in place, which usually works on a full disk.
     pub(super) fn note(&self, positions: &Positions) -> io::Result<()> {
-        fs::create_dir_all(self.data.join(FOLDER))?;
+        fs::create_dir_all(self.data.join(LOG_SINKS))?;
         let text = serde_json::to_vec(&(&self.boot_id, positions))?;
         let path = self.path("recent");
         let mut file = OpenOptions::new().create(true).write(true).truncate(false).open(path)?;
         file.write_all(&text)?;
         file.set_len(text.len() as u64)
+    }
+
+    /// The time of [`note_sent`](Self::note_sent), if the exact positions are lost. Otherwise 0.
+    pub(super) fn sent_before(&self) -> Timestamp {
+        Timestamp(if self.path("json").exists() { 0 } else { self.sent_ms() })
+    }
+
+    fn sent_ms(&self) -> u64 {
+        read_json(&self.path(SENT)).unwrap_or(0)
+    }
+
+    /// Keeps roughly the time of the oldest unsent line. An agent in a pod takes it along to its next pod, which has no
+    /// positions, and would otherwise send all that Kubernetes has again.
+    pub(super) fn note_sent(&self, unsent_ms: u64) -> io::Result<()> {
+        let time_ms = (unsent_ms / SENT_STEP_MS).saturating_sub(1) * SENT_STEP_MS;
+        if !self.data.join(POD_LOGS).exists() || time_ms == self.sent_ms() {
+            return Ok(());
+        }
+        write_json(&self.path(SENT), &time_ms)
     }
 
     /// Keeps the positions beyond a power cut.
@@ -94,8 +120,9 @@ impl PositionFiles {
             let Some(job) = naming::job_id(&cursor.key) else { continue };
             let names =
                 [0, 1].map(|at: usize| format!("{}.{}", stem(STREAMS[at]), cursor.at[at].0));
-            for folder in [JOBS, FORMER_LOGS] {
-                let dir = self.data.join(folder).join(job.as_str());
+            let own = cursor.pod_folder.as_deref().unwrap_or(job.as_str());
+            for folder in [JOBS, FORMER_LOGS, POD_LOGS, FORMER_POD_LOGS] {
+                let dir = self.data.join(folder).join(own);
                 for name in names.iter().map(String::as_str).chain([LOG_LABEL]) {
                     if let Ok(file) = File::open(dir.join(name)) {
                         file.sync_data()?;

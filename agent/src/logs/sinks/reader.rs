@@ -12,7 +12,7 @@ use super::batch::{Batch, Record, Source};
 use super::label::{LogLabel, Offset, end_of};
 use super::lines::{LineRules, StoredLog, StreamLines, seek};
 use super::positions::{Cursor, LogState, PositionFiles, Positions};
-use crate::host::naming::{FORMER_LOGS, JOBS};
+use crate::host::naming::{FORMER_LOGS, FORMER_POD_LOGS, JOBS, POD_LOGS};
 use crate::logs::Masks;
 
 /// The many logs of removed jobs are listed in one of this many rounds, unless one of them is known to have lines.
@@ -32,12 +32,23 @@ pub(super) struct LogReader {
     masks: Masks,
     rounds: u64,
     is_unsynced: bool,
+    /// The time of the oldest unsent line at the last batch.
+    unsent_ms: Option<u64>,
 }
 
 impl LogReader {
     pub(super) fn open(data: &Path, tenant: &Name, files: PositionFiles, masks: Masks) -> Self {
         let (data, tenant, positions) = (data.to_owned(), tenant.clone(), files.load());
-        Self { data, tenant, files, positions, masks, rounds: 0, is_unsynced: true }
+        Self {
+            data,
+            tenant,
+            files,
+            positions,
+            masks,
+            rounds: 0,
+            is_unsynced: true,
+            unsent_ms: None,
+        }
     }
 
     /// The oldest unsent lines. They come again until [`confirm`](Self::confirm) gets them.
@@ -82,6 +93,8 @@ impl LogReader {
             batch.ends.insert((lines.log.label.id.clone(), lines.stream), end);
             due.push(index);
         }
+        self.unsent_ms =
+            batch.records.iter().map(|record| record.time_ms).chain([rules.now_ms]).min();
         self.add_losses(&mut batch, rules.now_ms, bytes_max);
         self.mark_sent(logs.iter().filter(|log| !unfinished.contains(log.label.id.as_str())));
         match failure {
@@ -108,7 +121,7 @@ impl LogReader {
             self.files.sync(&self.positions)?;
             self.is_unsynced = false;
         }
-        Ok(())
+        self.unsent_ms.map_or(Ok(()), |unsent_ms| self.files.note_sent(unsent_ms))
     }
 
     /// A full disk must not stop the forwarding, so the positions in memory count.
@@ -139,8 +152,12 @@ impl LogReader {
     fn add_losses(&self, batch: &mut Batch, now_ms: u64, bytes_max: usize) {
         let lost = self.positions.logs.iter().filter(|(_, log)| log.state == LogState::Lost);
         for (id, cursor) in lost {
-            let source =
-                Source { key: cursor.key.clone(), version: String::new(), stream: "stderr" };
+            let source = Source {
+                key: cursor.key.clone(),
+                version: String::new(),
+                stream: "stderr",
+                container: None,
+            };
             if batch.push(Record::notice(Some(Arc::new(source)), now_ms, LOST), bytes_max) {
                 batch.lost.push(id.clone());
             }
@@ -155,7 +172,7 @@ impl LogReader {
         };
         let is_new = self.positions.deployments.as_ref() != Some(wanted);
         // In this order, so that a log that moves meanwhile is in at least one list.
-        let mut logs = list(&self.data.join(JOBS), false)?;
+        let mut logs = list(&self.data, false)?;
         let is_missing = |(id, cursor): (&String, &Cursor)| {
             cursor.state == LogState::Open && !logs.iter().any(|log| log.label.id == *id)
         };
@@ -164,9 +181,9 @@ impl LogReader {
             || self.positions.logs.iter().any(is_missing);
         self.rounds += 1;
         if lists_former {
-            logs.extend(list(&self.data.join(FORMER_LOGS), true)?);
+            logs.extend(list(&self.data, true)?);
             // A job may have taken its log back between the two lists.
-            let mut returned = list(&self.data.join(JOBS), false)?;
+            let mut returned = list(&self.data, false)?;
             returned.retain(|log| logs.iter().all(|known| known.label.id != log.label.id));
             logs.extend(returned);
         }
@@ -181,7 +198,9 @@ impl LogReader {
             } else {
                 let begin = |stream: usize| first_unsent(log, stream, order, is_new);
                 let (key, at) = (log.label.key.clone(), [begin(0)?, begin(1)?]);
-                let cursor = Cursor { key, at, state: LogState::Open };
+                let folder = log.dir.file_name().filter(|_| log.label.container.is_some());
+                let pod_folder = folder.map(|name| name.to_string_lossy().into_owned());
+                let cursor = Cursor { key, at, state: LogState::Open, pod_folder };
                 self.positions.logs.insert(log.label.id.clone(), cursor);
                 has_changed = true;
             }
@@ -242,17 +261,20 @@ fn has_returned(log: &StoredLog, cursor: &Cursor) -> bool {
     !log.is_former || has_grown(0) || has_grown(1)
 }
 
-/// The logs with a label in a folder. Tasks have none.
-fn list(folder: &Path, is_former: bool) -> io::Result<Vec<StoredLog>> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
+/// The present or the former logs that have a label. Tasks have none.
+fn list(data: &Path, is_former: bool) -> io::Result<Vec<StoredLog>> {
+    let folders = if is_former { [FORMER_LOGS, FORMER_POD_LOGS] } else { [JOBS, POD_LOGS] };
     let mut logs = Vec::new();
-    for entry in entries {
-        let dir = entry?.path();
-        if let Some(label) = LogLabel::read(&dir)? {
-            logs.push(StoredLog { dir, label, is_former });
+    for folder in folders {
+        let entries = match fs::read_dir(data.join(folder)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            entries => entries?,
+        };
+        for entry in entries {
+            let dir = entry?.path();
+            if let Some(label) = LogLabel::read(&dir)? {
+                logs.push(StoredLog { dir, label, is_former });
+            }
         }
     }
     Ok(logs)

@@ -123,7 +123,7 @@ async fn closed<S: AsyncRead + Unpin>(stream: &mut S) -> Result<(), SendError> {
 /// A message with its length in front.
 fn frame(record: &Record, origin: Origin<'_>) -> Vec<u8> {
     let source = record.source.as_deref();
-    let stream = source.map_or("-", |source| source.stream);
+    let stream = source.map(|source| source.stream).filter(|name| !name.is_empty()).unwrap_or("-");
     let priority = match stream {
         _ if record.is_notice => NOTICE,
         "stderr" => STDERR,
@@ -142,7 +142,7 @@ fn frame(record: &Record, origin: Origin<'_>) -> Vec<u8> {
 
 fn structured_data(source: Option<&Source>, origin: Origin<'_>) -> String {
     let mut all = vec![("tenant", origin.tenant.to_string()), ("host", origin.host.to_string())];
-    if let Some(Source { key, version, stream }) = source {
+    if let Some(Source { key, version, stream, container }) = source {
         all.extend([
             ("deployment", key.deployment.to_string()),
             ("cluster", key.cluster.to_string()),
@@ -151,6 +151,9 @@ fn structured_data(source: Option<&Source>, origin: Origin<'_>) -> String {
             ("version", version.clone()),
             ("stream", (*stream).to_owned()),
         ]);
+        if let Some(container) = container {
+            all.extend([("pod", container.pod.clone()), ("container", container.name.clone())]);
+        }
     }
     let mut data = String::new();
     for (name, value) in all.into_iter().filter(|(_, value)| !value.is_empty()) {

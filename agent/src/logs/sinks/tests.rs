@@ -124,6 +124,29 @@ fn texts(batch: &Batch) -> Vec<String> {
 }
 
 #[test]
+fn lines_of_a_pod_are_masked_and_outlast_it() {
+    let folder = Folder::new();
+    let dir = folder.data.path().join(POD_LOGS).join("shop@1.main");
+    fs::create_dir_all(&dir).unwrap();
+    let [namespace, pod, name] = ["default", "web-0", "main"].map(str::to_owned);
+    let container = crate::driver::pods::ContainerName { namespace, pod, name };
+    LogLabel::write_for_pod(&dir, &key("shop"), "1", &container).unwrap();
+    let mut log = RotatedLog::open(&dir, LogStream::Stdout, &folder.limits).unwrap();
+    log.append(b"is open-sesame\n", CREATED_MS + 1);
+    let mut reader = folder.reader("first");
+    let source = folder.batch(&mut reader, 100).records[0].source.clone().unwrap();
+    assert_eq!((source.container.as_ref(), source.stream), (Some(&container), ""));
+    assert_eq!(folder.send(&mut reader), ["is ***"]);
+
+    log.append(b"last\n", CREATED_MS + 2);
+    let driver: Arc<dyn crate::driver::Driver> =
+        Arc::new(crate::drivers::fake::FakeHost::new().driver());
+    PodCollectors::default().follow(BTreeMap::new(), &driver, folder.data.path());
+    assert!(!dir.exists());
+    assert_eq!(folder.send(&mut folder.reader("first")), ["last"]);
+}
+
+#[test]
 fn lines_since_the_creation_come_oldest_first_with_their_times_and_versions() {
     let folder = Folder::new();
     folder.start("shop", "1.0", 0);
@@ -330,7 +353,7 @@ fn positions_of_a_few_former_sinks_are_kept() {
     folder.start("shop", "1", 0);
     folder.print("shop", "one\n", 1);
     assert_eq!(folder.send(&mut folder.reader("first")), ["one"]);
-    let sinks = folder.data.path().join(FOLDER);
+    let sinks = folder.data.path().join(LOG_SINKS);
     write_orders(&sinks, &[]).unwrap();
     folder.print("shop", "two\n", 2);
     write_orders(&sinks, std::slice::from_ref(&folder.order)).unwrap();

@@ -153,7 +153,7 @@ fn attributes(
         ("service.namespace", namespace),
         ("service.instance.id", instance),
     ];
-    if let Some(Source { key, version, stream }) = source {
+    if let Some(Source { key, version, stream, container }) = source {
         all.extend([
             ("service.version", version.clone()),
             ("muster.deployment", key.deployment.to_string()),
@@ -162,6 +162,13 @@ fn attributes(
             ("muster.job", key.to_string()),
             ("log.iostream", (*stream).to_owned()),
         ]);
+        if let Some(container) = container {
+            all.extend([
+                ("k8s.namespace.name", container.namespace.clone()),
+                ("k8s.pod.name", container.pod.clone()),
+                ("k8s.container.name", container.name.clone()),
+            ]);
+        }
     }
     let known = all.into_iter().filter(|(_, value)| !value.is_empty());
     known
