@@ -74,6 +74,9 @@ pub trait Pods: Send + Sync {
         secrets: &'a [SecretVariable],
     ) -> BoxFuture<'a, Result<(), DriverError>>;
 
+    /// Lets the start that is under way fail rather than wait for a hook, because another version has been ordered.
+    fn supersede(&self, job: &JobId);
+
     /// The pods by name.
     fn list<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<v1::PodList, DriverError>>;
 

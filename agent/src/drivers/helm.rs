@@ -7,7 +7,7 @@
 //! Reading order: `install`, `returns`, `end`, `release_status`. `claims` keeps data, and `redactor` keeps secrets out of
 //! messages. `images` come before an update, and `access` lets operators reach the pods.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,9 +32,11 @@ use release_status::{ClusterCache, DriftCheck};
 mod access;
 mod additions;
 mod adoption;
+mod apply;
 mod changes;
 mod claims;
 mod conditions;
+mod configuration;
 mod crashes;
 mod crds;
 mod drift;
@@ -93,6 +95,7 @@ struct Notes {
     /// The way back, until the first version over an adopted release has proved healthy.
     adopted: Option<adoption::Adopted>,
     images: images::ImageNotes,
+    started_with: BTreeSet<configuration::Configuration>,
 }
 
 /// Installs charts on one cluster.
@@ -107,6 +110,8 @@ pub struct HelmDriver {
     pauses: Mutex<BTreeMap<JobId, end::UninstallBackoff>>,
     /// The results of pulls whose versions have not been installed yet.
     pulls: Mutex<BTreeMap<JobId, images::PullResult>>,
+    /// The jobs whose start is under way, although another version has been ordered since.
+    superseded: std::sync::Mutex<BTreeSet<JobId>>,
     /// The folder for files that one request needs.
     scratch: PathBuf,
 }
@@ -198,6 +203,7 @@ impl HelmDriver {
             }
         }
         self.pauses.lock().await.remove(job);
+        storage::lock(&self.superseded).remove(job);
         let is_same = |last: JobSpec| {
             (&last.modules, &last.workload_id) == (&spec.modules, &spec.workload_id)
         };

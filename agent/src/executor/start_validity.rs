@@ -106,6 +106,11 @@ impl StartValidity {
         }
     }
 
+    /// Whether a job has a start whose order has changed.
+    pub(crate) fn is_withdrawn(&self, key: &JobKey) -> bool {
+        self.state().starts.get(key).is_some_and(|start| start.withdrawn)
+    }
+
     /// Whether the recorded start of a job is still valid.
     ///
     /// # Errors

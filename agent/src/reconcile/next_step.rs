@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use guard::spec::ChartStep;
-use guard::state::ExitReason;
+use guard::state::{ExitReason, GuardPhase};
 use model::{DriverKind, RestartPolicy, Workload};
 
 use super::failure::count;
@@ -111,6 +111,14 @@ impl JobReconciler<'_> {
         }
         let may_restart = *workload.process.restart != RestartPolicy::Never;
         let Some(found) = self.found else { return may_restart };
+        // A chart that was never installed would only run its hooks again, and hold up the download of its successor.
+        if found.release.is_some()
+            && found.phase == GuardPhase::Prepared
+            && self.job.last_good.as_ref().is_none_or(|good| !good.runs_like(workload))
+            && self.job.order.as_ref().is_some_and(|order| !order.asks_for(workload))
+        {
+            return false;
+        }
         match found.exit.as_ref().map(|exit| exit.reason) {
             Some(ExitReason::Crashed | ExitReason::Oom | ExitReason::Unhealthy) => may_restart,
             _ if found.rebooted_at_boot_ms.is_some() => true,

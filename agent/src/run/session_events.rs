@@ -205,7 +205,7 @@ impl<D: Disk> AgentLoop<D> {
         if let Some(tasks) = tasks.filter(|_| !set_refused) {
             self.accept_tasks(tasks);
         }
-        self.executor.start_validity.orders(self.log.state());
+        self.withdraw_starts();
         self.executor.start_validity.session(self.orders_received);
         for order in &orders.orders {
             let (key, deployment) = (order.key.clone(), order.deployment);

@@ -55,6 +55,23 @@ impl<D: Disk> AgentLoop<D> {
         }
     }
 
+    /// Cancels the starts whose orders have changed. That of a chart may be waiting for a hook, so its driver is told.
+    pub(super) fn withdraw_starts(&self) {
+        self.executor.start_validity.orders(self.log.state());
+        let Some(pods) = self.deps.driver.pods() else { return };
+        for key in self.busy.keys().filter(|key| self.executor.start_validity.is_withdrawn(key)) {
+            if let Some(job) = self.log.state().job(key)
+                && let (Some(order), Some(launch)) = (&job.order, &job.launch)
+                && launch.workload.driver == model::DriverKind::Helm
+                && order.scheduled.active
+                && !order.asks_for(&launch.workload)
+                && let Some(id) = crate::host::naming::job_id(key)
+            {
+                pods.supersede(&id);
+            }
+        }
+    }
+
     /// Records the result of a finished step.
     pub(super) async fn on_step_finished(&mut self, done: FinishedStep) -> Result<(), RunError> {
         let FinishedStep { key, busy, result, placed, probe, pulled } = done;

@@ -223,6 +223,10 @@ impl Pods for HelmDriver {
         self.pull_images(job, spec, secrets).boxed()
     }
 
+    fn supersede(&self, job: &JobId) {
+        storage::lock(&self.superseded).insert(job.clone());
+    }
+
     fn list<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<v1::PodList, DriverError>> {
         let list = |pods: Vec<Value>| v1::PodList {
             pods: pods.iter().take(PODS_MAX).map(described).collect(),

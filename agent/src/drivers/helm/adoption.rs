@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::install::Installation;
 use super::release::{self, HelmRevision, OWN};
-use super::{HelmDriver, Notes, disk, manifest, one_line};
+use super::{HelmDriver, Notes, apply, disk, manifest, one_line, pods};
 use crate::driver::{
     Cause, DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState,
 };
@@ -142,7 +142,7 @@ impl HelmDriver {
         target: &HelmRevision,
         why: &str,
     ) -> DriverError {
-        let done = self.restore_adopted((wanted.job, wanted.spec), target);
+        let done = Box::pin(self.restore_adopted((wanted.job, wanted.spec), target));
         done.await.err().unwrap_or_else(|| {
             let message = format!("{why}; the release is back at its revision {}", target.number);
             DriverError::permanent(Cause::Program, one_line(&message))
@@ -156,9 +156,14 @@ impl HelmDriver {
         target: &HelmRevision,
     ) -> Result<(), DriverError> {
         let (cluster, release) = (&self.kubernetes, super::HelmRelease::of(spec));
+        self.note_configurations(job, &pods::workloads(cluster, &release).await?).await?;
         self.roll_back((job, spec), target, false).await?;
+        apply::complete(cluster, &release).await?;
         if let Some(last) = release.history(cluster).await?.last() {
             release.label(cluster, last, &format!("managed-by={OWN}")).await?;
+            let outdated = self.reconfigured(job, &release).await?;
+            pods::restart(cluster, &release, &outdated, &format!("revision-{}", last.number))
+                .await?;
         }
         self.replace_stuck_pods(&release).await?;
         self.forget_revision(job)?;

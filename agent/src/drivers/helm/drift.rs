@@ -7,10 +7,11 @@ use model::ChartSpec;
 use serde_json::Value;
 
 use super::Kubernetes;
+use super::apply::{TRY_ON_CLIENT, TRY_ON_SERVER};
 use super::expected::is_ignored;
 use super::release::HelmRelease;
 use super::workloads::identity;
-use crate::driver::DriverError;
+use crate::driver::{Cause, DriverError};
 
 /// The first field that an installation of the release's present revision would change.
 pub(super) async fn difference(
@@ -28,9 +29,14 @@ pub(super) async fn difference(
     let place = ["-f", "-", "-o", "json"];
     let present = [&["get", "--ignore-not-found", "--show-managed-fields"], &place[..]].concat();
     let present = kubernetes.items(&present, &manifest).await?;
-    let install = ["apply", "--server-side", "--force-conflicts", "--field-manager=helm"];
-    let install = [&install[..], &["--dry-run=server"], &place[..]].concat();
-    let mut installed = kubernetes.items(&install, &manifest).await?;
+    let [on_server, on_client] =
+        [&TRY_ON_SERVER[..], &TRY_ON_CLIENT[..]].map(|install| [install, &["-o", "json"]].concat());
+    let mut installed = match kubernetes.items(&on_server, &manifest).await {
+        Err(error) if error.cause() != Cause::NoAnswer => {
+            kubernetes.items(&on_client, &manifest).await?
+        }
+        tried => tried?,
+    };
     installed.retain(|object| !is_ignored(chart, identity(object)));
     Ok(first(&installed, &present))
 }
@@ -57,7 +63,8 @@ fn first(installed: &[Value], present: &[Value]) -> Option<String> {
 }
 
 /// Fields that each write changes, or that the cluster or this driver writes.
-const OWN_FIELDS: [&str; 6] = [
+const OWN_FIELDS: [&str; 7] = [
+    ".metadata.annotations.kubectl.kubernetes.io/last-applied-configuration",
     ".spec.persistentVolumeClaimRetentionPolicy",
     ".status",
     ".metadata.managedFields",

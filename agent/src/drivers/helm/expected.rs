@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::Kubernetes;
 use super::release::HelmRelease;
-use super::workloads::{Workloads, failure_of, state_of};
+use super::workloads::{Workloads, failure_of, has_earlier_pods, identity, number, state_of};
 
 pub(super) const WORKLOAD_KINDS: [&str; 6] =
     ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "Job", "Pod"];
@@ -19,6 +19,12 @@ pub(super) struct ExpectedWorkload {
     pub(super) namespace: String,
     /// The end of a Job or a Pod: success, or the reason of its failure.
     outcome: Option<Result<(), String>>,
+    /// The pods that have to be ready: those that the installation asked for, or that have been ready since.
+    #[serde(default)]
+    replicas: Option<i64>,
+    /// Whether that many have been ready.
+    #[serde(default)]
+    has_served: bool,
 }
 
 /// Whether others may change or delete an object.
@@ -32,19 +38,48 @@ pub(super) fn is_ignored(chart: &ChartSpec, (kind, namespace, name): (&str, &str
 }
 
 impl ExpectedWorkload {
-    pub(super) fn of(object: &Value, release: &HelmRelease, chart: &ChartSpec) -> Option<Self> {
+    /// `before` has the cluster's workloads from before the installation.
+    pub(super) fn of(
+        object: &Value,
+        release: &HelmRelease,
+        chart: &ChartSpec,
+        before: &[Value],
+    ) -> Option<Self> {
         let (kind, name) = (object["kind"].as_str()?, object["metadata"]["name"].as_str()?);
         let namespace = object["metadata"]["namespace"]
             .as_str()
             .filter(|namespace| !namespace.is_empty())
             .unwrap_or(&release.namespace);
+        // A chart leaves the number to an autoscaler by naming none.
+        let earlier = before.iter().find(|earlier| identity(earlier) == (kind, namespace, name));
+        let ready = earlier.map_or(0, |earlier| number(earlier, "/status/readyReplicas"));
         let expected = Self {
             kind: kind.to_owned(),
             name: name.to_owned(),
             namespace: namespace.to_owned(),
             outcome: None,
+            replicas: Some(object["spec"]["replicas"].as_i64().unwrap_or(ready.max(1))),
+            has_served: false,
         };
         (!is_ignored(chart, (kind, namespace, name))).then_some(expected)
+    }
+
+    /// The workload, if it lacks at most pods that were added since the installation, as by an autoscaler.
+    pub(super) fn serving<'a>(&mut self, all: &'a Workloads) -> Option<&'a Value> {
+        let is_scaled = ["Deployment", "StatefulSet"].contains(&self.kind.as_str());
+        let object = all.find((&self.kind, &self.namespace, &self.name)).filter(|_| is_scaled)?;
+        let is_seen =
+            number(object, "/status/observedGeneration") >= number(object, "/metadata/generation");
+        if !(is_seen || self.has_served) || has_earlier_pods(object) {
+            return None;
+        }
+        let wanted = object["spec"]["replicas"].as_i64().unwrap_or(1);
+        let ready = number(object, "/status/readyReplicas").min(wanted);
+        let needed = self.replicas.unwrap_or(wanted).clamp(ready, wanted);
+        let serves =
+            ready == needed && (ready > 0 || all.trouble(&self.namespace, &self.name).is_none());
+        (self.replicas, self.has_served) = (Some(needed), self.has_served || serves);
+        serves.then_some(object)
     }
 
     /// Notes the outcome of a workload that ends. Returns the problem of one that is gone.

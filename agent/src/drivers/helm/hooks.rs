@@ -1,4 +1,4 @@
-//! The Jobs and Pods of hooks. One that runs is never cut off, and one that has ended blocks nothing.
+//! The Jobs and Pods of hooks. One that runs is cut off only by a version with other hooks, and one that has ended blocks nothing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use guard::files;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
+use super::install::Installation;
 use super::release::{HelmRelease, HelmRevision};
-use super::workloads::{Workloads, failure_of, identity, state_of};
+use super::workloads::{Workloads, failure_of, identity, state_of, text};
 use super::{HelmDriver, manifest, one_line};
 use crate::driver::{Cause, DriverError, JobId, JobSpec};
 
@@ -16,6 +17,9 @@ use crate::driver::{Cause, DriverError, JobId, JobSpec};
 pub(super) const HOOK_MAX: Duration = Duration::from_secs(300);
 /// Time between two looks at a running hook.
 const EVERY: Duration = Duration::from_secs(3);
+
+/// A version with other hooks lets those of the version before run for this long.
+const GRACE: Duration = Duration::from_secs(15);
 
 /// The limit for each hook.
 pub(super) fn timeout_of(spec: &JobSpec) -> Duration {
@@ -72,11 +76,7 @@ impl HelmDriver {
         // Only its revisions tell which hooks are those of a release.
         for revision in history.iter().rev() {
             let record = release.record(&self.kubernetes, revision).await?;
-            let texts = record["hooks"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|hook| hook["manifest"].as_str());
+            let texts = hooks_of(&record).filter_map(|hook| hook["manifest"].as_str());
             for object in texts.flat_map(|text| manifest::of_kinds(text, &["Job", "Pod"])) {
                 let (kind, namespace, name) = identity(&object);
                 let namespace = if namespace.is_empty() { &release.namespace } else { namespace };
@@ -94,17 +94,31 @@ impl HelmDriver {
     }
 
     /// Waits for the hooks of earlier attempts, which Helm would delete while they run, and then deletes them.
+    /// `record` is that of the revision to come.
     pub(super) async fn make_way_for_hooks(
         &self,
-        spec: &JobSpec,
+        wanted: &Installation<'_>,
         history: &[HelmRevision],
+        record: &Value,
     ) -> Result<(), DriverError> {
-        let (release, began) = (HelmRelease::of(spec), Instant::now());
+        let (spec, began) = (wanted.spec, Instant::now());
         loop {
-            let Leftovers { running, idle } = self.leftovers(&release, history).await?;
+            if self.is_superseded(wanted.job) {
+                return Err(superseded());
+            }
+            let Leftovers { mut running, mut idle } =
+                self.leftovers(&wanted.release, history).await?;
+            if !running.is_empty()
+                && began.elapsed() >= GRACE.min(patience_of(spec))
+                && self.replaces_hooks(wanted, history, record).await?
+            {
+                idle.append(&mut running);
+            }
             let Some(hook) = running.first() else {
+                // Their pods have to end before those of the new hooks begin.
+                let flags = ["--ignore-not-found", "--cascade=foreground"];
                 for hook in &idle {
-                    self.kubernetes.patient().on(hook, "delete", &["--ignore-not-found"]).await?;
+                    self.kubernetes.patient().on(hook, "delete", &flags).await?;
                 }
                 return Ok(());
             };
@@ -115,6 +129,46 @@ impl HelmDriver {
                     "hook {name} of an earlier attempt still runs: wait for it, or run `kubectl delete {kind} {name} -n {namespace}`"
                 );
                 return Err(failure(spec, message));
+            }
+            sleep(EVERY).await;
+        }
+    }
+
+    /// Whether the interrupted hook is one of another version with other hooks. The same ones would only begin anew.
+    async fn replaces_hooks(
+        &self,
+        wanted: &Installation<'_>,
+        history: &[HelmRevision],
+        record: &Value,
+    ) -> Result<bool, DriverError> {
+        for revision in history.iter().rev().filter(|_| record.is_object()) {
+            let earlier = wanted.release.record(&self.kubernetes, revision).await?;
+            if hooks_of(&earlier).any(|hook| hook["last_run"]["phase"] == "Running") {
+                let is_other =
+                    revision.fingerprint.as_ref().is_some_and(|other| *other != wanted.fingerprint);
+                let [old, new] = [&earlier, record].map(|record| {
+                    BTreeSet::from_iter(hooks_of(record).map(|hook| text(hook, "/manifest")))
+                });
+                return Ok(is_other && old != new);
+            }
+        }
+        Ok(false)
+    }
+
+    pub(super) fn is_superseded(&self, job: &JobId) -> bool {
+        storage::lock(&self.superseded).contains(job)
+    }
+
+    /// Ends once another version has been ordered, and Helm only waits for a hook. It is not ended while it writes objects.
+    pub(super) async fn superseded_hook(&self, job: &JobId, spec: &JobSpec) -> DriverError {
+        let release = HelmRelease::of(spec);
+        loop {
+            if self.is_superseded(job)
+                && let Some((name, _)) = self.present_hook(&release).await
+                && let Ok(all) = self.kubernetes.list("jobs,pods").await
+                && all.iter().any(|hook| identity(hook).2 == name && state_of(hook).is_some())
+            {
+                return superseded();
             }
             sleep(EVERY).await;
         }
@@ -168,6 +222,15 @@ impl HelmDriver {
         self.log_pod((job, spec), pod, &["--all-containers"]).await;
         Some(self.kubernetes.hidden.remove(&why))
     }
+}
+
+/// The hooks in the record of a revision.
+pub(super) fn hooks_of(record: &Value) -> impl Iterator<Item = &Value> {
+    record["hooks"].as_array().into_iter().flatten()
+}
+
+fn superseded() -> DriverError {
+    DriverError::transient(Cause::Program, "another version was ordered before its hooks had ended")
 }
 
 /// An update on trial fails at once, because another attempt would run the hook again.

@@ -15,7 +15,7 @@ use super::typed_secret::check_printed;
 use super::values::{fill_files, read_values, values_of};
 use super::workloads::{identity, text};
 use super::{
-    HelmDriver, Notes, RESTART, REVISION, VALUES, additions, claims, conditions, crds, disk, hooks,
+    HelmDriver, Notes, RESTART, REVISION, VALUES, additions, apply, claims, conditions, crds, disk,
     images, manifest, pods, prerequisites,
 };
 use crate::driver::{
@@ -25,8 +25,6 @@ use crate::driver::{
 
 /// The value of [`RESTART`] before the first restart.
 const NEVER: &str = "0.0";
-/// The flags of each operation that changes a release. An update ends changes by others.
-pub(super) const APPLY: [&str; 2] = ["--server-side=true", "--force-conflicts"];
 /// Helm keeps this many revisions.
 pub(super) const HISTORY: &str = "--history-max=10";
 
@@ -119,9 +117,7 @@ impl HelmDriver {
         let (spec, cluster) = (self.spec(job)?, &self.kubernetes);
         let wanted = self.installation((job, &spec), &self.dir(job), secrets)?;
         let (release, mut notes) = (&wanted.release, self.notes(job));
-        let patience =
-            if wanted.step.is_return { Default::default() } else { hooks::patience_of(&spec) };
-        self.await_earlier_helm(job, release, patience).await;
+        self.await_earlier_helm(job, release, self.patience_with_earlier_helm(&wanted)).await;
         let history = release.history(cluster).await?;
         if history.last().is_some_and(|last| wanted.is_in(last)) {
             self.give_up_adoption(&wanted, &notes, &history).await?;
@@ -139,7 +135,8 @@ impl HelmDriver {
         self.move_tags(&wanted, &mut notes).await?;
         let installed = self.replace(&wanted, &rest, (&notes, &history), &all).await?;
         let workloads = manifest::of_kinds(&installed, &WORKLOAD_KINDS);
-        let expected = |workload| ExpectedWorkload::of(workload, release, &spec.process.chart);
+        let expected =
+            |workload| ExpectedWorkload::of(workload, release, &spec.process.chart, &all);
         let mut notes = Notes {
             restart: Some(wanted.restart.to_owned()),
             chart: Some(PathBuf::from(wanted.chart)),
@@ -153,6 +150,7 @@ impl HelmDriver {
             crashes: None,
             adopted: notes.adopted,
             images: notes.images,
+            started_with: self.notes(job).started_with,
         };
         // A hook may have made the pods of the version before crash. Without an answer, the first look begins the count.
         let earlier = BTreeSet::from_iter(all.iter().map(|object| text(object, "/metadata/uid")));
@@ -189,7 +187,8 @@ impl HelmDriver {
             before = pods::workloads(cluster, release).await?;
         }
         claims::protect(cluster, release).await?;
-        let outdated = if restarts {
+        self.note_configurations(wanted.job, &before).await?;
+        let mut outdated = if restarts {
             before.clone()
         } else {
             images::with_other_images(cluster, wanted.spec, release, all).await
@@ -209,6 +208,7 @@ impl HelmDriver {
             Err(error) => return Err(self.after_failure(wanted, notes, history, error).await),
         };
         let installed = tidied?;
+        apply::complete(cluster, release).await?;
         fs::write(self.dir(wanted.job).join(REVISION), revision.to_string())
             .map_err(disk("write the release's revision"))?;
         if before.iter().any(pods::is_stopped) {
@@ -220,6 +220,7 @@ impl HelmDriver {
         {
             tracing::warn!(release = release.name, %error, "could not remove what others have added");
         }
+        outdated.extend(self.reconfigured(wanted.job, release).await?);
         if !outdated.is_empty() {
             pods::restart(cluster, release, &outdated, &format!("revision-{revision}")).await?;
         }
@@ -243,12 +244,7 @@ impl HelmDriver {
         if wanted.step.is_return && !is_first(history) {
             return self.go_back(wanted, chart, history).await;
         }
-        self.make_way_for_hooks(wanted.spec, history).await?;
-        if let Some((_, earlier)) = history.split_last().filter(|_| is_first(history)) {
-            // `helm install` has no limit for the history.
-            wanted.release.forget(&self.kubernetes, earlier).await?;
-        }
-        self.upgrade(wanted, chart, history, &[]).await
+        Box::pin(self.upgrade(wanted, chart, history, true)).await
     }
 
     /// Installs or upgrades the release. Returns the number of the new revision.
@@ -257,7 +253,7 @@ impl HelmDriver {
         wanted: &Installation<'_>,
         chart: &str,
         history: &[HelmRevision],
-        flags: &[&str],
+        has_hooks: bool,
     ) -> Result<u64, DriverError> {
         let HelmRelease { name, namespace } = &wanted.release;
         let number = history.last().map_or(1, |last| last.number + 1);
@@ -271,8 +267,20 @@ impl HelmDriver {
         };
         // Notes may tell passwords.
         all.extend(["--namespace", namespace, "--labels", &labels, "--hide-notes"]);
-        let all = [&all[..], &APPLY, flags, &wanted.source(chart)].concat();
-        let said = self.helm((wanted.job, wanted.spec), &all, &wanted.values.to_string()).await?;
+        all.extend((!has_hooks).then_some("--no-hooks"));
+        all.extend(wanted.source(chart));
+        let (cluster, values) = (&self.kubernetes, wanted.values.to_string());
+        let record = apply::render(cluster, &all, &values).await?;
+        if has_hooks {
+            self.make_way_for_hooks(wanted, history, &record).await?;
+        }
+        let is_return = wanted.step.is_return;
+        all.extend(apply::flags(cluster, &wanted.release, history, &record, is_return).await?);
+        if let Some((_, earlier)) = history.split_last().filter(|_| is_first(history)) {
+            // `helm install` has no limit for the history.
+            wanted.release.forget(cluster, earlier).await?;
+        }
+        let said = self.helm((wanted.job, wanted.spec), &all, &values).await?;
         let told =
             said.lines().find_map(|line| line.strip_prefix("REVISION: ")?.trim().parse().ok());
         Ok(told.unwrap_or(number))

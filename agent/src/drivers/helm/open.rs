@@ -36,8 +36,18 @@ impl HelmDriver {
         let scratch = folder.join("helm-scratch");
         guard::files::removed(fs::remove_dir_all(&scratch))
             .map_err(disk("remove temporary files"))?;
-        let (known, compared, pauses, pulls) = Default::default();
-        Ok(Self { jobs, kubernetes, pull_secrets, known, compared, pauses, pulls, scratch })
+        let (known, compared, pauses, pulls, superseded) = Default::default();
+        Ok(Self {
+            jobs,
+            kubernetes,
+            pull_secrets,
+            known,
+            compared,
+            pauses,
+            pulls,
+            superseded,
+            scratch,
+        })
     }
 
     /// Whether a job was prepared here.

@@ -9,6 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{sleep, timeout};
 
 use super::hooks::{self, HOOK_MAX};
+use super::install::Installation;
 use super::programs::{cause_of, finish, spawn};
 use super::release::HelmRelease;
 use super::{HelmDriver, disk, one_line};
@@ -43,6 +44,7 @@ impl HelmDriver {
                 Err(DriverError::transient(Cause::Program, message))
             }),
             error = self.overdue_hook(spec), if !is_uninstall => Err(error),
+            error = Box::pin(self.superseded_hook(job, spec)), if !is_uninstall => Err(error),
         };
         removed(fs::remove_file(&at_work)).map_err(disk("remove Helm's process id"))?;
         self.forget_answers(job).await;
@@ -74,6 +76,14 @@ impl HelmDriver {
         text
     }
 
+    /// How long a Helm of an earlier agent may work. Only one that installs the same version is worth waiting for.
+    pub(super) fn patience_with_earlier_helm(&self, wanted: &Installation<'_>) -> Duration {
+        let pid = fs::read_to_string(self.dir(wanted.job).join(AT_WORK)).unwrap_or_default();
+        let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let is_same = !wanted.step.is_return && line.contains(&wanted.fingerprint);
+        if is_same { hooks::patience_of(wanted.spec) } else { Duration::ZERO }
+    }
+
     /// Helm goes on when its agent is killed. This waits for such a Helm until it has worked for `patience`, and then
     /// kills it. Its hook keeps running.
     pub(super) async fn await_earlier_helm(
@@ -94,7 +104,8 @@ impl HelmDriver {
         };
         while is_running() {
             let began = fs::metadata(&at_work).and_then(|file| file.modified()).ok();
-            if began.and_then(|began| began.elapsed().ok()).is_none_or(|age| age >= patience)
+            let age = began.and_then(|began| began.elapsed().ok());
+            if (age.is_none_or(|age| age >= patience) || self.is_superseded(job))
                 && kill_process(pid, Signal::KILL).is_err()
             {
                 return;

@@ -236,10 +236,15 @@ impl HelmDriver {
         {
             tracing::warn!(%job, %error, "could not replace a pod of an earlier version");
         }
-        let mut problem = (all.unready(release))
+        let serving =
+            Vec::from_iter(notes.expected.iter_mut().filter_map(|expected| expected.serving(all)));
+        let mut problem = (all.unready(release, &serving))
             .or(restarted.map(|(pod, _)| format!("pod {} is being restarted", identity(pod).2)));
         for expected in &mut notes.expected {
             problem = problem.or(expected.check(&self.kubernetes, all).await);
+        }
+        if problem.is_none() {
+            notes.started_with.clear();
         }
         problem
     }

@@ -1,9 +1,8 @@
 //! Returns a release to an earlier version. That runs no upgrade hooks: they may need what the failed update has broken.
 
-use super::HelmDriver;
-use super::install::{APPLY, HISTORY, Installation};
-use super::manifest;
+use super::install::{HISTORY, Installation};
 use super::release::{self, HelmRelease, HelmRevision};
+use super::{HelmDriver, apply, manifest};
 use crate::driver::{Cause, DriverError, JobId, JobSpec};
 
 impl HelmDriver {
@@ -45,7 +44,7 @@ impl HelmDriver {
         let (cluster, release) = (&self.kubernetes, &wanted.release);
         let history = release.history(cluster).await?;
         release.close(cluster, &history).await?;
-        if let Err(error) = self.upgrade(wanted, chart, &history, &["--no-hooks"]).await {
+        if let Err(error) = Box::pin(self.upgrade(wanted, chart, &history, false)).await {
             // The cluster may have rejected an earlier claim or CRD. A rollback to the new revision leaves those out.
             let after = release.history(cluster).await?;
             let is_own =
@@ -89,7 +88,9 @@ impl HelmDriver {
         let number = target.number.to_string();
         let mut arguments =
             vec!["rollback", &release.name, &number, "--namespace", &release.namespace, HISTORY];
-        arguments.extend(APPLY.into_iter().chain((!has_hooks).then_some("--no-hooks")));
+        let record = release.record(cluster, target).await?;
+        arguments.extend(apply::flags(cluster, release, &history, &record, true).await?);
+        arguments.extend((!has_hooks).then_some("--no-hooks"));
         self.helm((job, spec), &arguments, "").await.map(drop)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
+mod applying;
 mod images;
 mod pod_logs;
 mod updates;
@@ -22,6 +23,11 @@ case "${0##*/} $*" in
 "helm get"*) cat manifest ;;
 "helm template"*) cat rendered ;;
 "helm list"*) echo '[{"name": "shop", "namespace": "default", "status": "deployed", "revision": "2"}]' ;;
+helm*--dry-run=server*) cat dry-run ;;
+"kubectl apply --server-side"*--dry-run=server*) [ ! -f no-server ] ;;
+"kubectl apply"*--dry-run=server*) [ ! -f no-client ] ;;
+"kubectl create --dry-run=client"*) [ ! -f converted ] || cat converted ;;
+"kubectl get configmap/"*) cat sources ;;
 *--no-hooks*) ;;
 helm*) [ -f hangs ] && exec sleep 60; cat >input; [ -f error ] && { cat error >&2; exit 1; }; [ -f next ] && mv next manifest; [ -f next-definitions ] && mv next-definitions definitions; echo "REVISION: 2" ;;
 "kubectl get pods -A -l"*) cat pulling ;;
@@ -126,7 +132,7 @@ impl Cluster {
             !["get", "version", "list", "config", "template", "logs"]
                 .contains(&call.split(' ').nth(1).unwrap())
         });
-        changes.map(str::to_owned).collect()
+        changes.filter(|call| !call.contains("--dry-run=server")).map(str::to_owned).collect()
     }
 
     fn record(&self) -> Value {

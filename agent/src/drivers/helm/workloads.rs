@@ -74,9 +74,9 @@ impl Workloads {
         self.of(release).map(|object| number(object, "/metadata/generation")).sum()
     }
 
-    /// Why a release is not ready; `None` if all its workloads are.
-    pub(super) fn unready(&self, release: &HelmRelease) -> Option<String> {
-        self.of(release).find_map(|object| {
+    /// Why a release is not ready; `None` if all its workloads are, or are among the `serving` ones.
+    pub(super) fn unready(&self, release: &HelmRelease, serving: &[&Value]) -> Option<String> {
+        self.of(release).filter(|object| !serving.contains(object)).find_map(|object| {
             let (state, (kind, namespace, name)) = (state_of(object)?, identity(object));
             let pod = if kind == "Pod" { reason_of(object) } else { self.trouble(namespace, name) };
             Some(format!(
@@ -241,6 +241,12 @@ pub(super) fn state_of(object: &Value) -> Option<String> {
     (ready < wanted).then(|| format!("{ready} of {wanted} ready"))
 }
 
+/// Whether a Deployment or a StatefulSet has yet to replace pods of an earlier template.
+pub(super) fn has_earlier_pods(object: &Value) -> bool {
+    !keeps_old_pods(object)
+        && number(object, "/status/updatedReplicas") < number(object, "/status/replicas")
+}
+
 /// Whether a workload keeps all its pods when its template changes.
 pub(super) fn replaces_no_pods(object: &Value) -> bool {
     object["kind"] == "ReplicaSet" || text(object, "/spec/updateStrategy/type") == "OnDelete"
@@ -283,10 +289,10 @@ mod tests {
         let all = Workloads::new(list["items"].as_array().unwrap().clone());
         assert_eq!(all.generations(&of("shop", "web")), 2);
         let why = "deployment web: 1 of 2 ready; ImagePullBackOff: no such image";
-        assert_eq!(all.unready(&of("shop", "web")).as_deref(), Some(why));
-        assert_eq!(all.unready(&of("shop", "db")), None);
-        assert_eq!(all.unready(&of("shop", "load")), None);
-        assert_eq!(all.unready(&of("other", "web")), None);
+        assert_eq!(all.unready(&of("shop", "web"), &[]).as_deref(), Some(why));
+        assert_eq!(all.unready(&of("shop", "db"), &[]), None);
+        assert_eq!(all.unready(&of("shop", "load"), &[]), None);
+        assert_eq!(all.unready(&of("other", "web"), &[]), None);
         let status = json!({"observedGeneration": 2, "replicas": 2, "updatedReplicas": 1, "readyReplicas": 1});
         let updating = json!({"kind": "Deployment", "metadata": meta("web", "web"), "spec": {}, "status": status});
         assert_eq!(

@@ -80,14 +80,21 @@ async fn return_runs_no_upgrade_hooks() {
 }
 
 #[tokio::test]
-async fn running_hook_is_never_cut_off() {
+async fn running_hook_is_cut_off_only_by_other_hooks() {
     let (mut cluster, history) = Cluster::installed(DEPLOYED).await;
     cluster.set("history", &format!("{history}3 v3 failed muster other.3;"));
     cluster.set_hook("Suspended");
     cluster.step = Some(TRIAL);
+    cluster.set("dry-run", &cluster.record().to_string());
     let error = cluster.start("0.0", &password("new")).await.unwrap_err();
     assert!(error.to_string().contains("hook migrate of an earlier attempt still runs"), "{error}");
     assert_calls(&cluster.changes(), &[]);
+
+    cluster.set("dry-run", "{}");
+    cluster.set("hangs", "");
+    cluster.start("0.0", &password("new")).await.unwrap_err();
+    assert_calls(&cluster.changes()[..1], &["kubectl delete Job migrate"]);
+    fs::remove_file(cluster.folder.path().join("hangs")).unwrap();
 
     cluster.step = Some(RETURN);
     cluster.start("0.0", &[]).await.unwrap();
@@ -109,6 +116,18 @@ async fn hook_that_outlasts_the_deadline_fails_the_update() {
     let error = cluster.start("0.0", &password("new")).await.unwrap_err();
     assert!(!error.is_transient() && error.to_string().ends_with("keeps running"), "{error}");
     assert!(cluster.changes().iter().all(|call| call.starts_with("helm upgrade")));
+}
+
+#[tokio::test]
+async fn superseded_version_stops_waiting_for_its_hook() {
+    let (cluster, history) = Cluster::installed(DEPLOYED).await;
+    cluster.set("history", &format!("{history}3 v3 pending-upgrade muster other.3;"));
+    cluster.set_hook("Suspended");
+    cluster.set("hangs", "");
+    crate::driver::pods::Pods::supersede(&cluster.driver, &cluster.job);
+    let spec = cluster.spec("0.0");
+    let error = cluster.driver.helm((&cluster.job, &spec), &["upgrade"], "").await.unwrap_err();
+    assert!(error.to_string().starts_with("another version was ordered"), "{error}");
 }
 
 #[tokio::test]
