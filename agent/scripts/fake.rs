@@ -12,7 +12,7 @@ use agent::reconcile::{
     ActiveStep, Failure, FailureStage, IdleAnswer, IdleAnswers, LeaseState, ObservedJob,
     ReconcileInput, ReconcilePlan, Step, failed, reconcile,
 };
-use guard::state::{ExitReason, GuardPhase, JobExit};
+use guard::state::{ExitReason, GuardPhase, JobExit, ReleaseState};
 use model::{
     Assignment, Digest, DriverKind, JobKey, Name, OnDisconnect, Order, Resources, Revision,
     ScheduledState, Slot, Uid, Workload,
@@ -169,8 +169,12 @@ impl ScriptedHost {
                 self.end(&key, ExitReason::Stopped);
                 self.start(&key, assignment, &workload, failure);
             }
-            Step::Stop { .. } | Step::EndRelease { .. } | Step::Kill { .. } => {
-                self.end(&key, ExitReason::Stopped)
+            Step::Stop { .. } | Step::Kill { .. } => self.end(&key, ExitReason::Stopped),
+            Step::EndRelease { ending, .. } => {
+                self.end(&key, ExitReason::Stopped);
+                if let Some(found) = self.found.get_mut(&key) {
+                    found.release = Some(ReleaseState::Ended(ending));
+                }
             }
             Step::Forget { .. } => {
                 assert!(!self.found[&key].is_up(), "{key} is forgotten while it runs");
@@ -227,7 +231,7 @@ impl ScriptedHost {
                 drift: None,
                 image_flaw: None,
                 loopback: None,
-                release: None,
+                release: (workload.driver == DriverKind::Helm).then_some(ReleaseState::Present),
                 rebooted_at_boot_ms: None,
             },
         );

@@ -1,5 +1,6 @@
 //! Runs an agent on a real machine: data folder, identity, driver and network.
 
+mod drivers;
 pub(crate) mod folder;
 mod mirror;
 
@@ -30,8 +31,8 @@ use crate::credentials::enrol::{self, JoinOptions};
 use crate::credentials::renewal::CertificateRenewal;
 use crate::credentials::state_secret::StateSecret;
 use crate::driver::Driver;
-use crate::drivers::guarded::{GuardedConfig, GuardedDriver};
-use crate::drivers::helm::{HelmDriver, Kubernetes, PullSecrets};
+use crate::drivers::guarded::GuardedDriver;
+use crate::drivers::helm::Kubernetes;
 use crate::host::discover::{HostFacts, discover};
 use crate::host::folder_id::folder_id;
 use crate::host::route::LastPeer;
@@ -131,29 +132,25 @@ async fn run(
     };
     let certificate = RotatingCertificate::new(bundle);
     let mut keeping = JoinSet::new();
-    let (driver, backups): (Arc<dyn Driver>, _) = match kubernetes.clone() {
+    let (driver, backups) = match kubernetes.clone() {
         Some(cluster) => {
-            let secrets = pull_secrets(&config, &cluster, &certificate);
+            let secrets = drivers::pull_secrets(&config, &cluster, &certificate);
             if let Some(kept) = kept {
                 // Dropping the set ends it.
                 keeping.spawn(kept.run(secrets.clone()));
             }
-            (Arc::new(HelmDriver::open(&config.data, cluster, secrets).await?), None)
+            drivers::of_cluster(&config, cluster, secrets, &certificate).await?
         }
         None => {
             let driver = tokio::select! {
                 biased;
                 () = &mut until => return Ok(None),
-                driver = GuardedDriver::open(guards(&config)) => Arc::new(driver?),
+                driver = GuardedDriver::open(drivers::guards(&config)) => Arc::new(driver?),
             };
-            (driver.clone(), Some(DiskBackups::of(&driver)))
+            (driver.clone() as Arc<dyn Driver>, DiskBackups::of(&driver))
         }
     };
-    let local = HostKubernetes::of(&config);
-    let driver = match &local {
-        Some(local) => local.driver(driver, certificate.clone())?,
-        None => driver,
-    };
+    let (driver, local) = drivers::with_charts(&config, driver, &backups, &certificate)?;
     install_next_identity(&disk, &*driver, &config).await?;
     let addresses = known_addresses(&disk, &config).await;
     let wire = (enrol::time_of(&clock), config.wire);
@@ -175,26 +172,11 @@ async fn run(
     Box::pin(run_identities((renewal, last_peer), parts, backups, until)).await
 }
 
-fn pull_secrets(
-    config: &AgentConfig,
-    cluster: &Kubernetes,
-    certificate: &RotatingCertificate,
-) -> Arc<PullSecrets> {
-    let registries = config.kubernetes.iter().flat_map(|kubernetes| kubernetes.registries.clone());
-    Arc::new(PullSecrets::new(cluster.clone(), registries.collect(), certificate.clone()))
-}
-
-fn guards(config: &AgentConfig) -> GuardedConfig {
-    let (limits, containers) = (config.guards, config.containers.clone());
-    let executables = config.executables.clone();
-    GuardedConfig { limits, containers, executables, ..GuardedConfig::new(config.data.clone()) }
-}
-
 /// Runs the agent under its current identity, and again under each new one after it rejoined.
 async fn run_identities(
     (renewal, last_peer): (CertificateRenewal<ControlNetwork, RealDisk>, LastPeer),
     (driver, images, local): (Arc<dyn Driver>, Arc<StoredImages<RealDisk>>, Option<HostKubernetes>),
-    backups: Option<DiskBackups>,
+    backups: DiskBackups,
     mut until: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Handover>, RunError> {
     let distributions: Arc<dyn DistributionSource> = images.clone();
@@ -210,11 +192,11 @@ async fn run_identities(
         );
         let operator = operator.with_kubernetes(kubernetes.clone()).with_layer(&renewal.config);
         let secrets_key = renewal.certificate.current().sealing_keys().key(&[]);
-        let volumes = backups.as_ref().map(|local| local.store.clone());
+        let movable = renewal.config.kubernetes.is_none().then(|| backups.store.clone());
         let (own, nodes) = ((tenant.clone(), host.clone()), renewal.control_nodes.clone());
-        let moves = volumes.clone().map(|store| DiskMoves::serve(store, own, nodes, peers.clone()));
+        let moves = movable.map(|store| DiskMoves::serve(store, own, nodes, peers.clone()));
         let with_restic =
-            |local| BackupParts::of_host(&renewal.config, local, &renewal.certificate);
+            BackupParts::of_host(&renewal.config, backups.clone(), &renewal.certificate);
         let ways = (last_peer.clone(), renewal.control_nodes.clone());
         let deps = AgentDependencies {
             disk: renewal.disk.clone(),
@@ -227,8 +209,8 @@ async fn run_identities(
             host,
             secrets: (Arc::new(secrets_key), renewal.entropy.clone()),
             run_id: u64::from(std::process::id()),
-            volumes: volumes.clone().map(|store| store as _),
-            backups: backups.clone().map(with_restic),
+            volumes: Some(backups.store.clone()),
+            backups: Some(with_restic),
             mover: moves.clone().map(|moves| Arc::new(moves) as _),
             peers: Some(peers.clone()),
         };
@@ -248,7 +230,7 @@ async fn run_identities(
                 next = operator.run() => handover = Some(next),
             }
         };
-        let volumes = backups.clone();
+        let volumes = Some(backups.clone());
         let parts = HostParts { notices, link: Some(link), usage: usage.clone(), volumes, moves };
         Box::pin(run_with(renewal.config.clone(), deps, parts, ends)).await?;
         if let Some(usage) = usage {
@@ -285,7 +267,7 @@ fn profile_reader(
     driver: Arc<dyn Driver>,
     (last_peer, servers): (LastPeer, Arc<ControlNodePool>),
 ) -> impl Fn() -> HostProfile + use<> {
-    let (capacity, has_volumes) = (config.capacity, config.kubernetes.is_none());
+    let (capacity, has_guards) = (config.capacity, config.kubernetes.is_none());
     let (serial, uuid) = (config.machine.serial.clone(), config.machine.uuid.clone());
     let fingerprint = model::MachineId { serial, uuid }.fingerprint(FEATURE_LEVEL_MAX);
     let folder = folder_id(&config.data, Path::new("/sys/class/net"));
@@ -323,7 +305,7 @@ fn profile_reader(
         let name = if restic.is_some() { Component::RESTIC } else { "none" };
         add_component(&mut profile.facts, Component::BACKUP, name, &restic.unwrap_or_default());
         add_component(&mut profile.facts, Component::LOG_FORWARDER, "otlp, syslog", "");
-        if has_volumes {
+        if has_guards {
             add_component(&mut profile.facts, Component::MOVER, "1", "");
             add_component(&mut profile.facts, Component::EXECUTABLES, user, "");
             if !guard::network::lasting::is_possible() {

@@ -16,6 +16,7 @@
 //!   again until the order changes, and the reports say so: see `update`.
 //! - An update that has proved healthy still returns if it keeps crashing on probation: see `update::probation`.
 //! - An update waits for the copy of the data that it may convert: see `update::copy`.
+//! - A chart that has to stay down for its data is scaled to zero. A stop would uninstall it.
 //! - An update or a restart waits while a job of its group is busy: see `update::defer`.
 //! - A job stops after those that depend on it: see `stop_order`.
 //! - A job starts after those in its `dependsOn`, and the version before runs until then. A job whose restart policy
@@ -55,7 +56,7 @@ pub use failure::{Failure, FailureStage, failed, retry_now};
 pub(crate) use failure::{IMAGE, failure_of_program, reason};
 pub(crate) use idle::{Deferrer, IdleWait, Idleness};
 pub use idle::{IdleAnswer, IdleAnswers, IdleQuestion};
-pub use update::{CopyRule, CopyRules, DataUsers, DueCopy, GoodVersions, Programs};
+pub use update::{ChartUsers, CopyRule, CopyRules, DataUsers, DueCopy, GoodVersions, Programs};
 
 /// Everything that a plan depends on.
 #[derive(Clone, Copy, Debug)]
@@ -161,6 +162,11 @@ impl ObservedJob {
     /// Whether its readiness probe has failed after its start period.
     pub fn is_unhealthy(&self) -> bool {
         self.checks == Checks::Unhealthy
+    }
+
+    /// Whether it is a chart that may have pods, as also after a failed installation.
+    pub fn has_pods(&self) -> bool {
+        matches!(self.release, Some(ReleaseState::Present | ReleaseState::NotEnded(_)))
     }
 
     /// Whether any process of the job may still run.
@@ -317,7 +323,7 @@ pub struct ReconcilePlan {
     pub probe_soon: bool,
     /// The idle probes that the plan waits for.
     pub idle_questions: BTreeSet<IdleQuestion>,
-    /// The jobs of each deployment and cluster in [`ReconcileInput::copy_rules`].
+    /// The jobs of each deployment and cluster in [`ReconcileInput::copy_rules`], and the charts of all.
     pub data_users: BTreeMap<(model::Name, model::Name), DataUsers>,
 }
 

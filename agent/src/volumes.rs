@@ -2,7 +2,7 @@
 //!
 //! `layout` says where they are, `inventory` lists them, `marks` keeps their history, `register` notices lost ones, and `archive` reads and writes tar
 //! files. `copy` follows a volume in use, with `walk` and `properties`, and `mirror` does so across a link. `users` finds their jobs, and `exchange` replaces several at once. `tasks` serves the requests of operators,
-//! and `docker` imports Docker's data. Nothing here deletes data by its own decision.
+//! and `docker` imports Docker's data. `claims` adds the claims of charts. Nothing here deletes data by its own decision.
 
 pub(crate) mod archive;
 pub(crate) mod claims;
@@ -31,7 +31,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use artifact::Digest;
 use guard::files::{self, remove_tree};
 use guard::layout::notes_beside;
-use model::{DriverKind, JobKey, Name, Revision, VolumeId, VolumeKey};
+use model::{ClaimObstacle, DriverKind, JobKey, Name, Revision, VolumeId, VolumeKey};
 
 use self::exchange::{Exchange, Filling, Purpose};
 pub use self::layout::FolderInfo;
@@ -45,6 +45,12 @@ use crate::host::{mounts::check_folder, naming};
 pub(crate) enum VolumeError {
     #[error("job {0} uses the volume")]
     InUse(JobKey),
+    #[error("pod {0} mounts the claim")]
+    Mounted(String),
+    #[error("the claim cannot be copied, because {}", .0.cause())]
+    NoFolder(ClaimObstacle),
+    #[error("Kubernetes: {0}")]
+    Kubernetes(io::Error),
     #[error("the volume is not empty")]
     NotEmpty,
     #[error("the host has no data for this volume")]
@@ -158,7 +164,7 @@ impl VolumeStore {
     /// The bytes that a volume takes on the disk.
     pub(crate) fn size(&self, key: &VolumeKey) -> io::Result<u64> {
         self.check_disk_of(key)?;
-        match layout::folder_of(&self.root, key) {
+        match self.files_of(key).map_err(io::Error::other)? {
             Some(folder) if folder.exists() => archive::disk_usage(&folder),
             _ => Ok(0),
         }
@@ -180,8 +186,11 @@ impl VolumeStore {
         }
         self.check_disk_of(key)?;
         let cluster = layout::cluster_of(&self.root, key);
-        let folder = layout::folder_of(&self.root, key).filter(|folder| folder.exists());
+        let folder = self.files_of(key)?.filter(|folder| folder.exists());
         let unwritten = |users: Vec<users::User>| {
+            if key.id.claim().is_some() {
+                return self.check_unused(key);
+            }
             let writer = users.into_iter().find(|user| user.writes(&key.id));
             writer.map_or(Ok(()), |user| Err(VolumeError::InUse(user.key)))
         };
@@ -217,7 +226,7 @@ impl VolumeStore {
         self.check_disk_of(key)?;
         self.check_unused(key)?;
         // The files of a host folder may be those of a new machine's image. They are set aside.
-        if !replace && key.id.host_folder().is_none() && inventory::has_files(&self.root, key) {
+        if !replace && key.id.host_folder().is_none() && self.has_files(key)? {
             return Err(VolumeError::NotEmpty);
         }
         Ok(())
@@ -230,7 +239,7 @@ impl VolumeStore {
         from: impl Read,
     ) -> Result<(Temporary, Digest), VolumeError> {
         let new = self.temporary()?;
-        let like = layout::folder_of(&self.root, key);
+        let like = self.files_of(key)?;
         let digest =
             archive::unpack(from, &new.0, like.as_deref()).map_err(VolumeError::Archive)?;
         Ok((new, digest))
@@ -264,6 +273,9 @@ impl VolumeStore {
 
     /// Deletes a volume. Succeeds if it does not exist.
     pub(crate) fn delete(&self, key: &VolumeKey) -> Result<(), VolumeError> {
+        if key.id.claim().is_some() {
+            return self.delete_claim(key);
+        }
         self.remove(key)?;
         // Afterwards, because a scan may have seen the volume until now.
         Ok(self.unregister(key)?)

@@ -181,7 +181,10 @@ impl<D: Disk> BackupRunner<D> {
             BackupMethod::Dump(dump) => {
                 let (application, command) = (Some(dump.application.clone()), dump.dump.clone());
                 let files = if *order.format == 0 { DumpFiles::Omitted } else { *dump.files };
-                CaptureMethod::Dump(JobProgram { application, command }, files)
+                CaptureMethod::Dump(
+                    JobProgram { application, command, pod: dump.pod.0.clone() },
+                    files,
+                )
             }
         };
         let whole_name = |id| format!("{}/{}/{id}", order.deployment, order.cluster);

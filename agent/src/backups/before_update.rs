@@ -115,7 +115,12 @@ impl<D: Disk> BackupRunner<D> {
         let is_done = |work: &CopyWork| work.due.is_none() && work.phase == Phase::Saving;
         let done = self.copying.iter().filter(|(_, work)| is_done(work));
         let done = done.filter_map(|(key, _)| self.users.get(key));
-        done.chain(self.stopped_for_restores()).flat_map(|own| own.jobs.clone()).collect()
+        let charts =
+            self.users.values().filter(|users| users.jobs.iter().any(|job| self.holds_chart(job)));
+        done.chain(self.stopped_for_restores())
+            .chain(charts)
+            .flat_map(|own| own.jobs.clone())
+            .collect()
     }
 
     /// Notes that the disk is short of room, which [`Self::release_copies`] then gives back.

@@ -2,8 +2,10 @@
 //!
 //! `capture` chooses the volumes, `files` copies them, `pause` stops their writers for the last changes, and `survey`
 //! describes a folder. `command` runs the programs for dumps, `place` restores, and `export` copies a volume for an export.
+//! `claims` has the parts that differ for charts.
 
 mod capture;
+mod claims;
 mod command;
 mod export;
 mod files;
@@ -30,7 +32,7 @@ use crate::backups::{
 use crate::drivers::guarded::{GuardedConfig, GuardedDriver};
 use crate::host_files::blocking;
 use crate::volumes::copy::{Stamps, TreeCopy, can_clone};
-use crate::volumes::{Temporary, VolumeError, VolumeStore, inventory, layout, sync_above};
+use crate::volumes::{Temporary, VolumeError, VolumeStore, layout, sync_above};
 
 /// Bytes in one read or write of an archive.
 const PART_BYTES: usize = 256 << 10;
@@ -88,7 +90,9 @@ impl From<io::Error> for BackupError {
 fn of_volume(key: &VolumeKey, error: VolumeError) -> BackupError {
     let message = format!("volume {key}: {error}");
     let cause = match error {
-        VolumeError::InUse(_) => BackupCause::InUse,
+        VolumeError::InUse(_) | VolumeError::Mounted(_) => BackupCause::InUse,
+        VolumeError::NoFolder(_) => BackupCause::Other,
+        VolumeError::Kubernetes(_) => BackupCause::Interrupted,
         VolumeError::NotEmpty => BackupCause::NotEmpty,
         VolumeError::Missing => BackupCause::VolumeMissing,
         VolumeError::UnknownDriver => BackupCause::Damaged,
@@ -126,6 +130,12 @@ impl DiskBackups {
     /// The backups of this driver's volumes.
     pub fn of(driver: &GuardedDriver) -> Self {
         Self::new(driver.volumes.clone(), &driver.config)
+    }
+
+    /// The backups of an agent that serves only a Kubernetes cluster.
+    pub(crate) fn without_guards(root: &Path) -> Self {
+        let store = VolumeStore::new(root.to_owned(), Vec::new());
+        Self::new(Arc::new(store), &GuardedConfig::new(root.to_owned()))
     }
 
     fn new(store: Arc<VolumeStore>, config: &GuardedConfig) -> Self {
@@ -202,10 +212,9 @@ impl DiskBackups {
                 self.run(move |own, _| own.set_from(&name, base.as_deref())).await?
             }
         };
+        self.refresh_claims(&request).await?;
         let dump = match &request.method {
-            CaptureMethod::Dump(program, _)
-                if self.count_jobs(&request.owner, program).await? == 1 =>
-            {
+            CaptureMethod::Dump(program, _) if self.can_dump(&request.owner, program).await? => {
                 Some(self.dump(&request.owner, program, &set.0).await?)
             }
             CaptureMethod::Dump(..) | CaptureMethod::Pause | CaptureMethod::Live => None,
@@ -234,8 +243,11 @@ impl LocalBackups for DiskBackups {
     }
 
     fn duplicate<'a>(&'a self, local: &'a LocalArchive, to: &'a Path) -> Outcome<'a, ()> {
-        let (from, to) = (local.path.clone(), to.to_owned());
+        let (from, to, is_claim) = (local.path.clone(), to.to_owned(), local.archive.is_of_chart());
         let copy = move |_: &Self, caller: &Caller| {
+            if is_claim {
+                fs::copy(survey::Notes::beside(&from), survey::Notes::beside(&to))?;
+            }
             let clones = to.parent().is_some_and(can_clone);
             let mut copy = TreeCopy::new(from, to.clone(), clones);
             copy.update(&mut |_| caller.check().map_err(io::Error::other))?;
@@ -322,10 +334,8 @@ impl LocalBackups for DiskBackups {
         let path = local.path.clone();
         let remove = move |own: &Self, _: &Caller| {
             own.store.check_disks()?;
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let notes = path.with_file_name(survey::Notes::file_name(&name));
             guard::files::remove_tree(&path)?;
-            guard::files::removed(fs::remove_file(notes))?;
+            guard::files::removed(fs::remove_file(survey::Notes::beside(&path)))?;
             Ok(guard::files::removed(sync_above(&path, own.store.root()))?)
         };
         self.run(remove).boxed()
@@ -346,7 +356,9 @@ impl LocalBackups for DiskBackups {
         let look = move |own: &Self, _: &Caller| {
             let keys = keys?;
             keys.iter().try_for_each(|key| own.store.check_disk_of(key))?;
-            Ok(keys.iter().any(|key| inventory::has_files(own.store.root(), key)))
+            keys.iter().try_fold(false, |has_files, key| {
+                Ok(has_files || own.store.has_files(key).map_err(|error| of_volume(key, error))?)
+            })
         };
         self.run(look).boxed()
     }
@@ -356,8 +368,13 @@ impl LocalBackups for DiskBackups {
         owner: &'a DataOwner,
         program: &'a JobProgram,
     ) -> BoxFuture<'a, bool> {
-        let found = self.job_of(owner, program);
-        found.map(|found| found.is_ok_and(|job| job.is_ready())).boxed()
+        async move {
+            match (self.chart_of(owner, program).await, self.store.claims()) {
+                (Ok(Some(chart)), Ok(claims)) => claims.is_ready(&chart.job, &program.pod).await,
+                _ => self.job_of(owner, program).await.is_ok_and(|job| job.is_ready()),
+            }
+        }
+        .boxed()
     }
 
     fn load<'a>(

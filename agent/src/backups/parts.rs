@@ -66,6 +66,8 @@ pub struct JobProgram {
     pub application: Option<Name>,
     /// The program and its arguments.
     pub command: Vec<String>,
+    /// The pod or workload of a chart. Empty for the only pod that mounts a claim.
+    pub pod: String,
 }
 
 /// The way to get consistent data.
@@ -126,7 +128,7 @@ pub struct Archive {
     pub digest: Digest,
     /// The volume's mark.
     pub mark: DataMark,
-    /// The driver of the job that owns a data folder.
+    /// The driver of the job that owns a data folder. With Helm, the archive's notes have definitions of claims.
     pub driver: Option<DriverKind>,
     /// Whether it is a folder.
     #[serde(default)]
@@ -136,6 +138,11 @@ pub struct Archive {
 impl Archive {
     /// The digest of a volume that restic has read while its jobs ran.
     pub(super) const UNKNOWN: Digest = Digest([0; 32]);
+
+    /// Whether it is of a claim, or the dump of a chart.
+    pub(super) fn is_of_chart(&self) -> bool {
+        self.driver == Some(DriverKind::Helm)
+    }
 }
 
 /// An archive on this machine.

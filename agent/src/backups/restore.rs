@@ -28,6 +28,8 @@ pub(super) struct SavedRestore {
     pub(super) downloads: Option<Downloads>,
     /// The highest id that is done. A control plane that was restored may order it again.
     pub(super) done_id: u64,
+    /// Whether the deployment's charts have to stay at zero pods.
+    pub(super) holds_charts: model::Added<1839, bool>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

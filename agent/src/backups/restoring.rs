@@ -1,5 +1,7 @@
 //! Follows the orders for restores: begins their steps, takes the results, and tells control.
 
+mod charts;
+
 use std::time::Duration;
 
 use api::v1::{self, agent_message::Message};
@@ -36,7 +38,9 @@ pub(super) struct OpenRestore {
 
 impl OpenRestore {
     fn stops_jobs(&self) -> bool {
-        self.order.keeps_jobs && self.order.step() != v1::RestoreStep::Fetch
+        // The load of a dump needs its server.
+        let step = self.order.step();
+        self.order.keeps_jobs && !matches!(step, v1::RestoreStep::Fetch | v1::RestoreStep::Load)
     }
 }
 
@@ -64,7 +68,10 @@ pub(super) enum Progress {
 /// restore, so a download outlasts about half an hour without a link.
 fn quiet_failures(error: &BackupError, is_downloading: bool) -> u32 {
     match error.cause {
-        BackupCause::Secret | BackupCause::NotRunning | BackupCause::InUse => 4,
+        BackupCause::Secret
+        | BackupCause::NotRunning
+        | BackupCause::InUse
+        | BackupCause::Interrupted => 4,
         BackupCause::Unreachable if is_downloading => 11,
         BackupCause::Unreachable | BackupCause::NoRestic => 1,
         _ => 0,
@@ -89,6 +96,7 @@ impl<D: Disk> BackupRunner<D> {
             if saved.is_open() && returned == Some(&order.backup) {
                 saved.finish();
             }
+            self.hold_charts(&key, &order);
             let known = before.remove(&key).filter(|open| open.order.id == order.id);
             let open = match known {
                 Some(open) if open.order == order => open,
@@ -160,14 +168,18 @@ impl<D: Disk> BackupRunner<D> {
         // One download at a time, so that each check of the free space sees the earlier ones.
         let fetches = |step| matches!(step, Step::Choose | Step::Download);
         let is_fetching = running.any(|running| fetches(running.step));
-        let step = self.journal.restores.get(key)?.next_step(&open.order)?;
+        let saved = self.journal.restores.get(key)?;
+        let step = saved.next_step(&open.order)?;
         let step = if step == Step::Download && open.failure.is_some() && !open.is_failure_of_data {
             Step::Reconnect
         } else {
             step
         };
-        let has_users =
-            open.stops_jobs() && self.users.get(key).is_some_and(|users| !users.up.is_empty());
+        let awaits_pods = *saved.holds_charts && matches!(step, Step::Place | Step::Undo);
+        let has_users = self.users.get(key).is_some_and(|users| {
+            open.stops_jobs() && !users.up.is_empty()
+                || awaits_pods && users.charts.is_some_and(|charts| charts.has_pods)
+        });
         (!has_users && (!fetches(step) || !is_fetching)).then_some(step)
     }
 

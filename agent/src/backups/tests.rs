@@ -1,6 +1,7 @@
 //! Backups and restores through outages, kills and wrong clocks.
 
 mod before_update;
+mod charts;
 mod site;
 
 use api::v1::{RestoreStep, restore_report::State};

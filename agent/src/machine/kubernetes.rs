@@ -17,6 +17,7 @@ use crate::{
         with_charts::WithCharts,
     },
     images::distribution::link_program,
+    volumes::VolumeStore,
 };
 use guard::files::removed;
 use identity::RotatingCertificate;
@@ -111,10 +112,13 @@ impl HostKubernetes {
         &self,
         guards: Arc<dyn Driver>,
         certificate: RotatingCertificate,
+        volumes: Arc<VolumeStore>,
+        (tenant, host): (Name, Name),
     ) -> Result<Arc<dyn Driver>, DriverError> {
         let registries = self.config.registries.clone();
         let secrets = Arc::new(PullSecrets::new(self.cluster.clone(), registries, certificate));
-        let charts = HelmDriver::new(&self.folder, self.cluster.clone(), secrets)?;
+        let mut charts = HelmDriver::new(&self.folder, self.cluster.clone(), secrets)?;
+        charts.use_volumes(volumes, tenant, host, self.takes_charts.clone());
         Ok(Arc::new(WithCharts { guards, charts, takes_charts: self.takes_charts.clone() }))
     }
 

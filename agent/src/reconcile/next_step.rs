@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use guard::spec::ChartStep;
 use guard::state::{ExitReason, GuardPhase};
-use model::{DriverKind, RestartPolicy, Workload};
+use model::{ChartCleanup, DriverKind, RestartPolicy, Workload};
 
 use super::failure::count;
 use super::job::JobReconciler;
@@ -12,12 +12,18 @@ use super::pull::{awaits_pull, is_return};
 use super::start_order::has_completed;
 use super::stop_order::hands_over;
 use super::update::{Part, Role};
-use super::{ActiveStep, Step};
+use super::{ActiveStep, ObservedJob, Step};
 use crate::agent_state::{AcceptedOrder, Stage, StateRecord, needed_by};
 
 impl JobReconciler<'_> {
     /// The next step, or `None` while the job has to wait.
     pub(super) fn next_step(&mut self, order: &AcceptedOrder, part: &Part) -> Option<Step> {
+        if self.input.suspended.contains_key(self.key)
+            && self.found.is_some_and(ObservedJob::has_pods)
+        {
+            let step = Step::EndRelease { key: self.key.clone(), ending: ChartCleanup::Suspend };
+            return (!self.endings.has_dependent(self.key)).then_some(step);
+        }
         if self.is_up() && (part.role == Role::Leaving || self.endings.must_stop(self.key)) {
             return self.stop_in_order();
         }

@@ -4,6 +4,7 @@
 //! become the last good version, on probation at first. A failure is noted in the retry state of the job that caused it, so a new order for that
 //! job begins another attempt.
 
+mod charts;
 mod copy;
 mod defer;
 mod member;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use model::{Digest, GroupVersion, JobKey, Revision, UpdateRules, Workload};
 
+pub use self::charts::ChartUsers;
 pub use self::copy::{CopyRule, CopyRules, DataUsers, DueCopy, GoodVersions, Programs};
 use self::member::Member;
 pub(super) use self::member::differ;
@@ -88,6 +90,7 @@ pub(super) fn decide<'a>(input: &'a ReconcileInput<'a>, plan: &mut ReconcilePlan
         Unit { input, rules, members }.decide(plan, &mut parts);
     }
     copy::describe_users(input, &parts, plan);
+    charts::describe_charts(input, plan);
     parts
 }
 

@@ -15,6 +15,12 @@ impl<D: Disk> AgentLoop<D> {
         let runner = self.backups.as_ref();
         self.tasks.copy_rules = runner.map(BackupRunner::copy_rules).unwrap_or_default();
         let mut suspended = runner.map(BackupRunner::suspended).unwrap_or_default();
+        let held = self.log.state().jobs().filter(|(key, job)| {
+            runner.is_some_and(|runner| runner.holds_chart(key)) && job.is_chart()
+        });
+        suspended.extend(
+            held.map(|(key, _)| (key.clone(), "waits for the restore of its data".to_owned())),
+        );
         suspended.extend(self.moves.iter().flat_map(MoveRunner::suspended));
         let mut plan = reconcile(&ReconcileInput {
             agent_state: self.log.state(),

@@ -5,6 +5,8 @@
 //!
 //! A stopped job is reported only after its files, so that it gets no other host before its data is known.
 
+mod claims;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use model::{DriverKind, JobKey, Name, ReplicaMode, Revision, RunningCopy, Volume
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use self::claims::ClaimNews;
 use crate::agent_state::AgentState;
 use crate::control::{OutboundQueues, message};
 use crate::host_files::blocking;
@@ -53,6 +56,7 @@ pub(super) struct VolumeSync {
     /// Volumes that control was told of, and those that it has yet to learn.
     sent: BTreeSet<String>,
     unsent: Vec<String>,
+    claims: ClaimNews,
     /// Vanished volumes that the last scan has yet to report. Each scan names them until control confirms.
     missing: Vec<String>,
     /// The changed files of this session's last scan, and whether control has yet to learn them.
@@ -90,6 +94,7 @@ impl VolumeSync {
             superseded: Default::default(),
             sent,
             unsent,
+            claims: ClaimNews::default(),
             missing: Vec::new(),
             changed_files: Default::default(),
             scan,
@@ -104,6 +109,7 @@ impl VolumeSync {
     pub(super) fn reset(&mut self) {
         (self.ordered, self.unconfirmed, self.sent, self.unsent, self.missing) = Default::default();
         (self.scan_at, self.changed_files) = (Instant::now(), Default::default());
+        self.claims = ClaimNews::default();
     }
 
     /// Takes the deletions of current orders.
@@ -127,7 +133,10 @@ impl VolumeSync {
     ) {
         let due = self.ordered.difference(&self.deleted).map(|(name, _)| name.clone()).collect();
         let has_scanned = self.changed_files.0.is_some();
-        let held = hold(&due, has_scanned.then_some(&self.sent));
+        let present = self.sent.iter().chain(self.claims.told.keys()).cloned();
+        let present =
+            (has_scanned && !self.ordered.is_empty()).then(|| BTreeSet::from_iter(present));
+        let held = hold(&due, present.as_ref());
         if !self.held.is_subset(&held) {
             self.delete_at = Instant::now();
         }
@@ -234,6 +243,7 @@ impl VolumeSync {
     fn send_news(&mut self, out: &OutboundQueues) -> bool {
         while !(self.unsent.is_empty() && self.unconfirmed.is_empty() && self.missing.is_empty())
             || self.changed_files.1
+            || !self.claims.is_sent()
         {
             let Ok(place) = out.urgent.try_reserve() else { return false };
             let take =
@@ -244,6 +254,7 @@ impl VolumeSync {
                 missing: take(&mut self.missing),
                 ..Default::default()
             };
+            self.claims.add_to(&mut report);
             // Control needs the rows of the volumes first.
             if self.unsent.is_empty() && std::mem::take(&mut self.changed_files.1) {
                 let all = self.changed_files.0.clone().into_iter().flatten().take(NAMES_MAX);
@@ -282,18 +293,21 @@ impl VolumeSync {
 
     pub(super) fn take(&mut self, finished: VolumeWorkResult) {
         match finished {
-            VolumeWorkResult::Scan(Scan { found, missing, changed_files }) => {
+            VolumeWorkResult::Scan(Scan { found, missing, changed_files, claims, released }) => {
                 let is_news = self.changed_files.0.as_ref() != Some(&changed_files);
                 self.changed_files.1 |= is_news && !found.is_empty();
                 self.changed_files.0 = Some(changed_files);
                 self.missing = missing;
                 let is_ordered =
-                    |name: &&String| self.ordered.iter().any(|(ordered, _)| ordered == *name);
+                    |name: &String| self.ordered.iter().any(|(ordered, _)| ordered == name);
                 let new: Vec<String> = found
                     .difference(&self.sent)
                     .filter(|name| !is_ordered(name))
                     .cloned()
                     .collect();
+                if let Some(claims) = claims {
+                    self.claims.take(claims, released, is_ordered);
+                }
                 self.sent.retain(|name| found.contains(name));
                 self.sent.extend(new.iter().cloned());
                 self.unsent.extend(new);
@@ -304,6 +318,7 @@ impl VolumeSync {
                     // A scan in progress may have seen the volume.
                     (self.scan, self.scan_at) = (JoinSet::new(), Instant::now());
                     self.sent.remove(&deletion.0);
+                    self.claims.told.remove(&deletion.0);
                     if self.ordered.contains(&deletion) {
                         self.unconfirmed.push(deletion.0.clone());
                         self.deleted.insert(deletion);

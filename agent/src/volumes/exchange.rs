@@ -63,6 +63,9 @@ struct Move {
     new: Option<PathBuf>,
     /// The place for the earlier files.
     aside: PathBuf,
+    /// The folder of a claim, so that the next agent needs no answer from Kubernetes.
+    #[serde(default)]
+    claim: Option<PathBuf>,
 }
 
 fn exists(path: &Path) -> io::Result<bool> {
@@ -120,9 +123,7 @@ impl VolumeStore {
             return Ok(());
         }
         all.iter().try_for_each(|filling| self.check_can_fill(&filling.key, terms.replace))?;
-        let copied = all.iter().try_for_each(|filling| self.make_stand_in(&filling.key));
-        let planned =
-            copied.map_err(VolumeError::from).and_then(|()| self.plan(&all, terms, &mut trash));
+        let planned = self.plan(&all, terms, &mut trash);
         let intent = planned.inspect_err(|_| Self::remove_stand_ins(&cluster))?;
         let _unseen = storage::lock(&self.exchanging);
         let file = cluster.join(INTENT);
@@ -137,6 +138,7 @@ impl VolumeStore {
         Ok(done?)
     }
 
+    /// Makes the stand-ins, and lists the renames.
     fn plan(
         &self,
         all: &[Filling],
@@ -151,6 +153,8 @@ impl VolumeStore {
         };
         let keys = Vec::from_iter(all.iter().map(|filling| &filling.key));
         for (position, Filling { key, driver, new }) in all.iter().enumerate() {
+            let claim = key.id.claim().map(|_| self.claim_folder(key)).transpose()?;
+            self.make_stand_in(key, claim.as_deref())?;
             let folder = match new {
                 Some(_) => self.place_for(key, *driver)?,
                 None => layout::folder_of(&self.root, key).ok_or(VolumeError::Missing)?,
@@ -173,6 +177,7 @@ impl VolumeStore {
                 folder: below(&folder),
                 new,
                 aside: below(&aside),
+                claim,
             });
         }
         Ok(Intent { terms, moves })
@@ -195,11 +200,12 @@ impl VolumeStore {
     /// Completes an exchange, or takes it back if a rename fails. Its file stays if neither is possible.
     fn carry_out(&self, file: &Path, Intent { terms, moves }: &Intent) -> io::Result<()> {
         let root = &self.root;
+        let fill = |one: &Move| self.fill_from_stand_in(&one.key, one.claim.as_deref());
         let moved = moves.iter().try_for_each(|one| {
             let named = |error: io::Error| {
                 io::Error::new(error.kind(), format!("cannot replace {}: {error}", one.key))
             };
-            one.forward(root).and_then(|()| self.fill_from_stand_in(&one.key)).map_err(named)
+            one.forward(root).and_then(|()| fill(one)).map_err(named)
         });
         if moved.is_ok() {
             for Move { key, new, .. } in moves {
@@ -224,7 +230,7 @@ impl VolumeStore {
             }
         } else {
             moves.iter().try_for_each(|one| one.backward(root))?;
-            moves.iter().try_for_each(|one| self.fill_from_stand_in(&one.key))?;
+            moves.iter().try_for_each(fill)?;
         }
         fs::remove_file(file).and_then(|()| sync_above(file, root))?;
         Self::remove_stand_ins(file.parent().unwrap_or(root));

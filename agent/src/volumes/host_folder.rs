@@ -1,7 +1,8 @@
 //! The host folders that backups save and restores fill.
 //!
 //! Such a folder may be a mount point, or lie on another disk, so it cannot be renamed. An exchange copies it to a stand-in
-//! beside the volumes, replaces that like a volume, and then makes the folder equal to the stand-in.
+//! beside the volumes, replaces that like a volume, and then makes the folder equal to the stand-in. The folder of a
+//! claim is filled in the same way.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -58,15 +59,20 @@ impl VolumeStore {
         Err(io::Error::other(format!("{} {fault}", real.display())))
     }
 
-    /// The real path and the stand-in of a host folder; `None` for a volume.
-    fn with_stand_in(&self, key: &VolumeKey) -> io::Result<Option<(PathBuf, PathBuf)>> {
+    /// The real path and the stand-in of a host folder, or of the `claim` with this folder; `None` for a volume.
+    fn with_stand_in(
+        &self,
+        key: &VolumeKey,
+        claim: Option<&Path>,
+    ) -> io::Result<Option<(PathBuf, PathBuf)>> {
+        claim.into_iter().try_for_each(|folder| check_folder(&self.root, folder))?;
         let folder = key.id.host_folder().map(|path| self.host_folder(path)).transpose()?;
-        Ok(folder.zip(layout::folder_of(&self.root, key)))
+        Ok(folder.or_else(|| claim.map(Path::to_owned)).zip(layout::folder_of(&self.root, key)))
     }
 
     /// Durably copies a host folder to its stand-in. A missing folder is created.
-    pub(super) fn make_stand_in(&self, key: &VolumeKey) -> io::Result<()> {
-        let Some((folder, stand_in)) = self.with_stand_in(key)? else { return Ok(()) };
+    pub(super) fn make_stand_in(&self, key: &VolumeKey, claim: Option<&Path>) -> io::Result<()> {
+        let Some((folder, stand_in)) = self.with_stand_in(key, claim)? else { return Ok(()) };
         fs::create_dir_all(&folder)?;
         // A disk that is read-only, or a share that refuses owners, must fail before any file has changed.
         Properties::read(&folder, &folder.symlink_metadata()?)?.apply(&folder)?;
@@ -85,8 +91,12 @@ impl VolumeStore {
     }
 
     /// Durably makes a host folder equal to its stand-in, or empty without one.
-    pub(super) fn fill_from_stand_in(&self, key: &VolumeKey) -> io::Result<()> {
-        let Some((folder, stand_in)) = self.with_stand_in(key)? else { return Ok(()) };
+    pub(super) fn fill_from_stand_in(
+        &self,
+        key: &VolumeKey,
+        claim: Option<&Path>,
+    ) -> io::Result<()> {
+        let Some((folder, stand_in)) = self.with_stand_in(key, claim)? else { return Ok(()) };
         if stand_in.try_exists()? {
             TreeCopy::new(stand_in, folder.clone(), false).update(&mut |_| Ok(()))?;
         } else {

@@ -10,7 +10,7 @@
 //! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID/data        the data folder of a container
 //! data/TENANT/DEPLOYMENT/CLUSTER/APPLICATION/SLOT@UID/volumes/A+B its unnamed volume at /A/B
 //! data/TENANT/DEPLOYMENT/CLUSTER/+exchange.json                   the renames of an exchange in progress
-//! data/TENANT/DEPLOYMENT/CLUSTER/+stand-ins/DIGEST                the copy of a host folder during an exchange
+//! data/TENANT/DEPLOYMENT/CLUSTER/+stand-ins/DIGEST                the copy of a host folder or claim during an exchange
 //! data/+restored/TENANT.DEPLOYMENT.CLUSTER                        the revision of the last restore
 //! data/+backups/SET                                               the local archives of a backup
 //! data/+tmp                                                       imports and deletions in progress
@@ -74,10 +74,11 @@ pub(super) fn last_restore(root: &Path, cluster: &Path) -> PathBuf {
     data.join("+restored").join(names)
 }
 
-/// The folder of a volume, which may not exist. `None` for a data folder about which nothing is known. For a host folder it
-/// is the stand-in, so that work on volumes never reaches the host's files.
+/// The folder of a volume, which may not exist. `None` for a data folder about which nothing is known. For a host folder or
+/// claim it is the stand-in, so that work on volumes never reaches the host's files.
 pub(crate) fn folder_of(root: &Path, key: &VolumeKey) -> Option<PathBuf> {
-    if let Some(path) = key.id.host_folder() {
+    let claim = key.id.claim().map(|_| key.id.to_string());
+    if let Some(path) = key.id.host_folder().or(claim.as_deref()) {
         let name = artifact::Digest::of(path.as_bytes()).to_hex();
         return Some(cluster_of(root, key).join(STAND_INS).join(name));
     }
@@ -144,7 +145,7 @@ impl JobFolders {
         let VolumeId::OfJob { application, slot, .. } = key.id.clone() else { return None };
         let VolumeKey { tenant, deployment, cluster, .. } = key.clone();
         let job = JobKey { tenant, deployment, cluster, application, slot };
-        key.id.host_folder().is_none().then(|| Self::new(root, job))
+        (key.id.host_folder().is_none() && key.id.claim().is_none()).then(|| Self::new(root, job))
     }
 
     fn path(&self, deployment: Option<Uid>) -> PathBuf {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use guard::files::{SPEC, STATE, removed, write_json};
-use model::{DataMark, FoundCopy, JobKey, Name, Revision, VolumeKey};
+use model::{ClaimFacts, DataMark, DriverKind, FoundCopy, JobKey, Name, Revision, VolumeKey};
 use nix::libc::{EMFILE, ENFILE, ENOMEM};
 
 use super::{Temporary, VolumeStore, users::uses};
@@ -32,6 +32,10 @@ pub struct Scan {
     pub missing: Vec<String>,
     /// The first paths of each volume at which the site's version has stayed in place of a shipped one.
     pub changed_files: BTreeMap<String, Vec<String>>,
+    /// The claims of its charts; `None` while Kubernetes does not answer.
+    pub claims: Option<BTreeMap<String, ClaimFacts>>,
+    /// The claims that are gone without a loss.
+    pub released: BTreeSet<String>,
 }
 
 fn path(root: &Path) -> PathBuf {
@@ -40,6 +44,7 @@ fn path(root: &Path) -> PathBuf {
 
 /// Forgets all volumes, because they were set aside on purpose.
 pub(super) fn clear(root: &Path) -> io::Result<()> {
+    removed(fs::remove_file(super::claims::register::path(root)))?;
     removed(fs::remove_file(path(root)))
 }
 
@@ -72,6 +77,7 @@ impl VolumeStore {
                 && dir.path().join(STATE).try_exists()?
                 && let Some(spec) = load_intact::<JobSpec>(&dir.path().join(SPEC))?
                 && !spec.is_task()
+                && spec.driver != DriverKind::Helm
                 && let Some(DataFolder { key, .. }) =
                     DataFolder::of_path(&self.root, &spec.data_dir)
             {
@@ -141,6 +147,9 @@ impl VolumeStore {
     pub(crate) fn missing_volume(&self, spec: &JobSpec) -> io::Result<Option<VolumeKey>> {
         let folder = DataFolder::of_path(&self.root, &spec.data_dir);
         let Some(DataFolder { key: job, .. }) = folder else { return Ok(None) };
+        if spec.driver == DriverKind::Helm {
+            return self.missing_claim(&job);
+        }
         let names = self.registered()?.0.remove(&job.tenant).unwrap_or_default();
         let mut all =
             names.iter().filter_map(|name| VolumeKey::parse(&job.tenant, name, &job.tenant));
@@ -223,6 +232,9 @@ impl VolumeInventory for VolumeStore {
             tracing::warn!(%error, "could not store the list of volumes");
             scan.found = self.list(tenant, known);
         }
+        if let Err(error) = self.scan_claims(tenant, &mut scan) {
+            tracing::warn!(%error, "could not store the list of claims");
+        }
         let changed = scan.found.iter().filter_map(|name| {
             let key = VolumeKey::parse(tenant, name, tenant)?;
             let is_named = matches!(key.id, model::VolumeId::Named(_));
@@ -240,11 +252,17 @@ impl VolumeInventory for VolumeStore {
         tenant: &Name,
         known: &BTreeMap<JobKey, FolderInfo>,
     ) -> io::Result<Vec<FoundCopy>> {
-        self.check_disks().map(|()| Self::copies(self, tenant, known))
+        self.check_disks()?;
+        let found = |key| FoundCopy { key, mark: DataMark::default(), is_empty: false };
+        let mut all = Self::copies(self, tenant, known);
+        all.extend(self.existing_claims(tenant)?.into_iter().map(found));
+        Ok(all)
     }
 
     fn give_up(&self, key: &VolumeKey) -> io::Result<()> {
-        if !self.is_gone(key) {
+        if key.id.claim().is_some() {
+            return self.give_up_claim(key);
+        } else if !self.is_gone(key) {
             return Ok(());
         }
         // The mark would make an empty folder pass for the lost data.

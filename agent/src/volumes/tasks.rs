@@ -181,7 +181,7 @@ pub(crate) fn failed(message: String, remedy: &str) -> Rejection {
 
 pub(super) fn rejection_of(error: &VolumeError) -> Rejection {
     let (code, remedy) = match error {
-        VolumeError::InUse(_) => {
+        VolumeError::InUse(_) | VolumeError::Mounted(_) => {
             (Code::InUse, "stop the deployment with `muster stop`, and wait until it has stopped")
         }
         VolumeError::NotEmpty => (Code::Exists, "add --replace to set the present files aside"),
@@ -190,6 +190,12 @@ pub(super) fn rejection_of(error: &VolumeError) -> Rejection {
         }
         VolumeError::UnknownDriver => {
             (Code::UnknownDeployment, "apply the deployment with `stopped: true` first")
+        }
+        VolumeError::NoFolder(obstacle) => {
+            return failed(error.to_string(), obstacle.remedy()).at("volume");
+        }
+        VolumeError::Kubernetes(_) => {
+            return failed(error.to_string(), "check the host's Kubernetes").at("volume");
         }
         VolumeError::Archive(_) | VolumeError::Disk(_) => {
             let remedy = "check the archive and the host's disk; the volume is unchanged";

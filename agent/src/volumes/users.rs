@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use guard::layout::{folder_of_path, unnamed_volumes};
 use guard::{files, is_up};
-use model::{JobKey, Process, VolumeId, VolumeKey};
+use model::{DriverKind, JobKey, Process, VolumeId, VolumeKey};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::{VolumeError, VolumeStore, layout};
@@ -164,7 +164,9 @@ impl VolumeStore {
                 }
                 Err(_) => continue,
             };
-            if cluster.is_none_or(|cluster| layout::cluster_above(&spec.data_dir) == cluster)
+            // An agent without guards keeps its charts there.
+            if spec.driver != DriverKind::Helm
+                && cluster.is_none_or(|cluster| layout::cluster_above(&spec.data_dir) == cluster)
                 && let Some(folder) = DataFolder::of_path(&self.root, &spec.data_dir)
             {
                 all.push(User { dir, key: folder.key, spec });
@@ -176,6 +178,10 @@ impl VolumeStore {
 
     /// Fails while a process of a job may use the volume.
     pub(super) fn check_unused(&self, key: &VolumeKey) -> Result<(), VolumeError> {
+        if key.id.claim().is_some() {
+            let pod = self.ask_claims(|claims| claims.user(key))?;
+            return pod.map_or(Ok(()), |pod| Err(VolumeError::Mounted(pod)));
+        }
         // Other deployments may mount a host folder too.
         let cluster = key.id.host_folder().is_none().then(|| layout::cluster_of(&self.root, key));
         let users = running(self.prepared_in(cluster.as_deref())?)?;

@@ -202,7 +202,8 @@ pub(crate) async fn backup_is_of_one_instant_or_none() {
         );
         assert!(hasty.sets().await.is_empty());
     }
-    let program = JobProgram { application: None, command: vec!["echo".to_owned()] };
+    let program =
+        JobProgram { application: None, command: vec!["echo".to_owned()], pod: String::new() };
     let dumped =
         hasty.capture(&request(CaptureMethod::Dump(program, DumpFiles::Paused))).await.unwrap();
     assert!(
@@ -253,7 +254,7 @@ pub(crate) async fn dump_stands_only_for_the_volumes_of_its_application() {
     }
     must(fixture.driver.stop(&name("web"), 0).await, "stop");
     let command = ["/job", "job", "tell", "rows"].map(String::from).into();
-    let program = JobProgram { application: Name::new("db").ok(), command };
+    let program = JobProgram { application: Name::new("db").ok(), command, pod: String::new() };
     let both = request(CaptureMethod::Dump(program.clone(), DumpFiles::Paused));
     let captured = DiskBackups::of(&fixture.driver).capture(&both).await.unwrap();
     assert!(captured.archives.len() == 4 && !captured.needs_dump, "{captured:?}");
@@ -280,6 +281,7 @@ pub(crate) async fn dump_counts_only_if_its_command_succeeds() {
     let shell = |script: &str| JobProgram {
         application: None,
         command: ["sh", "-c", script].map(String::from).into(),
+        pod: String::new(),
     };
     let dump = async |script| {
         local.capture(&request(CaptureMethod::Dump(shell(script), DumpFiles::Omitted))).await

@@ -9,13 +9,14 @@ use std::time::UNIX_EPOCH;
 
 use model::{BackupCause, DriverKind, DumpFiles, VolumeKey};
 
-use super::command::Dump;
+use super::command::{Dump, Server};
 use super::files::Saving;
+use super::survey::Notes;
 use super::{Caller, DiskBackups, key_of, measure, of_volume};
 use crate::backups::{Archive, BackupError, CaptureMethod, CaptureRequest, Captured, LocalArchive};
 use crate::volumes::VolumeError;
 use crate::volumes::host_folder::without_included;
-use crate::volumes::layout::{self, FolderInfo, JobFolders};
+use crate::volumes::layout::{FolderInfo, JobFolders};
 
 /// Most bytes of an archive's name, without its end.
 const NAME_BYTES_MAX: usize = 200;
@@ -62,14 +63,9 @@ impl DiskBackups {
             let message = "the deployment has no volume on this host";
             return Err(BackupError::new(BackupCause::NoVolumes, message));
         }
-        // The files that another application writes are not in the dump, even if its job may write them too.
         let jobs = self.store.prepared(&self.cluster(&request.owner))?;
-        let is_dumped = |Source { key, .. }: &&Source| {
-            let mut writers = jobs.iter().filter(|job| !job.spec.is_task() && job.writes(&key.id));
-            dump.as_ref().is_some_and(|Dump { job, .. }| {
-                job.writes(&key.id) && writers.all(|own| own.key.application == job.key.application)
-            })
-        };
+        let is_dumped =
+            |source: &&Source| dump.as_ref().is_some_and(|dump| dump.covers(&source.key, &jobs));
         let (dumped, others): (Vec<&Source>, Vec<&Source>) = all.iter().partition(is_dumped);
         let folders = Vec::from_iter(all.iter().filter_map(|source| source.key.id.host_folder()));
         let files = match (&dump, &request.method) {
@@ -105,7 +101,8 @@ impl DiskBackups {
         if let Some(dump) = dump {
             let has_files = files == DumpFiles::Paused && captured.omission.is_none();
             let has_folder = |Source { key, .. }: &Source| {
-                key.id.host_folder().is_some() && dump.job.writes(&key.id)
+                key.id.host_folder().is_some()
+                    && matches!(&dump.server, Server::Job(job) if job.writes(&key.id))
             };
             let has_data = !dumped.is_empty() || all.iter().any(has_folder);
             captured.needs_dump = !has_files || !has_data || dump.may_have_other_data(&folders);
@@ -140,8 +137,15 @@ impl DiskBackups {
         let marks = dumped.iter().filter_map(|source| self.store.mark(&source.key));
         let mark = marks.max_by_key(|mark| mark.revision).unwrap_or_default();
         let ((bytes, digest), is_folder) = (measure(&path, caller)?, false.into());
+        // The backup may lack the files of these claims, and a new machine has to create them nevertheless.
+        let mut notes = Notes::default();
+        self.add_definitions(&mut notes, &Vec::from_iter(dumped.iter().map(|source| &source.key)))?;
+        let driver = (!notes.claims.is_empty()).then_some(DriverKind::Helm);
+        if driver.is_some() {
+            notes.write_beside(&path)?;
+        }
         let archive =
-            Archive { volume: None, bytes, is_empty: false, digest, mark, driver: None, is_folder };
+            Archive { volume: None, bytes, is_empty: false, digest, mark, driver, is_folder };
         Ok(LocalArchive { archive, path, live: None.into() })
     }
 
@@ -152,10 +156,14 @@ impl DiskBackups {
         let listed = store.list(&owner.tenant, &BTreeMap::new());
         let mut keys: BTreeSet<VolumeKey> =
             listed.iter().filter_map(|name| key_of(owner, name).ok()).collect();
+        let mut claims = self.claims_of(owner);
+        claims.retain(|claim| claim.folder.as_ref().is_some_and(|folder| folder.exists()));
+        keys.extend(claims.into_iter().map(|claim| claim.key));
         for name in &request.required {
             let key = key_of(owner, name)?;
             // Control also lists the volume of a job that has never started.
             if key.id.host_folder().is_some()
+                || key.id.claim().is_some()
                 || store.has_had(&key)?
                 || !matches!(self.source(&key), Err(VolumeError::Missing))
             {
@@ -181,7 +189,7 @@ impl DiskBackups {
         self.store.check_disk_of(key)?;
         let folder = match key.id.host_folder() {
             Some(path) => Some(self.store.host_folder(path)?),
-            None => layout::folder_of(self.store.root(), key),
+            None => self.store.files_of(key)?,
         };
         let folder = folder.filter(|folder| folder.exists()).ok_or(VolumeError::Missing)?;
         let is_odd = |c: char| !c.is_ascii_alphanumeric() && c != '-';
@@ -192,6 +200,9 @@ impl DiskBackups {
 
     /// The driver of the job that owns a data folder, which decides where that lies.
     pub(super) fn driver_of(&self, key: &VolumeKey, folder: &Path) -> Option<DriverKind> {
+        if key.id.claim().is_some() {
+            return Some(DriverKind::Helm);
+        }
         let job =
             JobFolders::of_volume(self.store.root(), key).filter(|_| key.id.is_data_folder())?;
         let current = || FolderInfo::guessed(job.current().as_deref().unwrap_or(folder));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use guard::control::{GuardRequest, ask};
-use model::BackupCause;
+use model::{BackupCause, VolumeKey};
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
@@ -32,17 +32,36 @@ type Output = Box<dyn AsyncRead + Send + Unpin>;
 
 /// The output of a command that has succeeded.
 pub(super) struct Dump {
-    pub(super) job: User,
+    pub(super) server: Server,
     pub(super) path: PathBuf,
+}
+
+/// The place in which a command runs.
+pub(super) enum Server {
+    Job(User),
+    /// A pod of a chart, with the claims that it mounts.
+    Pod(Vec<VolumeKey>),
 }
 
 impl Dump {
     /// Its name in a set.
     pub(super) const FILE: &str = "dump";
 
+    /// Whether it has the data of a volume. It lacks the files that another application among `jobs` writes.
+    pub(super) fn covers(&self, key: &VolumeKey, jobs: &[User]) -> bool {
+        let mut writers = jobs.iter().filter(|job| !job.spec.is_task() && job.writes(&key.id));
+        match &self.server {
+            Server::Job(job) => {
+                job.writes(&key.id) && writers.all(|own| own.key.application == job.key.application)
+            }
+            Server::Pod(mounted) => mounted.contains(key),
+        }
+    }
+
     /// Whether its job can write to a folder of the host that is not within the `saved` ones.
     pub(super) fn may_have_other_data(&self, saved: &[&str]) -> bool {
-        let mut folders = self.job.spec.process.host_folders().into_iter().map(Path::new);
+        let Server::Job(job) = &self.server else { return false };
+        let mut folders = job.spec.process.host_folders().into_iter().map(Path::new);
         folders.any(|path| path.is_dir() && !saved.iter().any(|top| path.starts_with(top)))
     }
 }
@@ -114,7 +133,7 @@ impl DiskBackups {
         program: &JobProgram,
         set: &Path,
     ) -> Result<Dump, BackupError> {
-        let (job, path) = (self.job_of(owner, program).await?.user, set.join(Dump::FILE));
+        let path = set.join(Dump::FILE);
         let mut file = File::create(&path).await?;
         let save = |input: Input, mut output: Output| async move {
             drop(input);
@@ -132,8 +151,7 @@ impl DiskBackups {
                 written += count as u64;
             }
         };
-        self.execute(&job, ("dump", program), save).await?;
-        Ok(Dump { job, path })
+        Ok(Dump { server: self.execute(owner, ("dump", program), save).await?, path })
     }
 
     /// Gives a dump to a command. That has no time limit, because a database builds its indexes in silence.
@@ -148,7 +166,6 @@ impl DiskBackups {
                 "the dump is of one job, but its application has several on this host",
             ));
         }
-        let job = self.job_of(owner, program).await?.user;
         let mut file = BufReader::with_capacity(PART_BYTES, File::open(dump).await?);
         let send = |mut input: Input, mut output: Output| async move {
             let write = async move {
@@ -162,23 +179,40 @@ impl DiskBackups {
             let mut nowhere = tokio::io::sink();
             Ok(tokio::try_join!(write, tokio::io::copy(&mut output, &mut nowhere))?.0)
         };
-        self.execute(&job, ("load", program), send).await?;
+        let server = self.execute(owner, ("load", program), send).await?;
         // The command may not have synced its files, and the download is deleted next.
-        let cluster = self.cluster(owner);
+        let folders = match server {
+            Server::Job(_) => vec![self.cluster(owner)],
+            Server::Pod(_) => {
+                self.claims_of(owner).into_iter().filter_map(|claim| claim.folder).collect()
+            }
+        };
         self.run(move |_, _| {
-            let folder = std::fs::File::open(cluster)?;
-            Ok(nix::unistd::syncfs(folder).map_err(io::Error::from)?)
+            for folder in folders {
+                nix::unistd::syncfs(std::fs::File::open(folder)?).map_err(io::Error::from)?;
+            }
+            Ok(())
         })
         .await
     }
 
-    /// Runs a command. `talk` serves its input and output, and returns a flaw that even the exit code 0 does not mend.
-    async fn execute<Talk: Future<Output = Result<Option<&'static str>, BackupError>>>(
+    async fn start(
         &self,
-        job: &User,
+        owner: &DataOwner,
         (purpose, program): (&str, &JobProgram),
-        talk: impl FnOnce(Input, Output) -> Talk,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(JobCommand, Server), BackupError> {
+        let cannot_start = format!("cannot start the {purpose} command");
+        if let Some(chart) = self.chart_of(owner, program).await? {
+            let claims = self.store.claims()?;
+            return match claims.exec(&chart.job, &program.pod, &program.command).await {
+                Ok((command, mounted)) => Ok((command, Server::Pod(mounted))),
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                    Err(failed(format!("{cannot_start}: {error}")))
+                }
+                Err(error) => Err(BackupError::new(BackupCause::NotRunning, error.to_string())),
+            };
+        }
+        let job = self.job_of(owner, program).await?.user;
         if job.spec.driver == DriverKind::Wasm {
             return Err(failed(format!(
                 "job {} is a wasm module, which runs no commands",
@@ -186,9 +220,20 @@ impl DiskBackups {
             )));
         }
         let spec = CommandSpec { command: program.command.clone(), user: String::new() };
-        let JobCommand { mut process, input, outputs, .. } =
-            start_command(&self.program, &job.dir, &spec, None)
-                .map_err(|error| failed(format!("cannot start the {purpose} command: {error}")))?;
+        let command = start_command(&self.program, &job.dir, &spec, None)
+            .map_err(|error| failed(format!("{cannot_start}: {error}")))?;
+        Ok((command, Server::Job(job)))
+    }
+
+    /// Runs a command. `talk` serves its input and output, and returns a flaw that even the exit code 0 does not mend.
+    async fn execute<Talk: Future<Output = Result<Option<&'static str>, BackupError>>>(
+        &self,
+        owner: &DataOwner,
+        (purpose, program): (&str, &JobProgram),
+        talk: impl FnOnce(Input, Output) -> Talk,
+    ) -> Result<Server, BackupError> {
+        let (JobCommand { mut process, input, outputs, .. }, server) =
+            self.start(owner, (purpose, program)).await?;
         let Ok([(_, output), (_, errors)]) = <[_; 2]>::try_from(outputs) else {
             return Err(failed(format!("the {purpose} command has no output")));
         };
@@ -208,7 +253,7 @@ impl DiskBackups {
             }
         };
         let what = match (status.code(), flaw) {
-            (Some(0), None) => return Ok(()),
+            (Some(0), None) => return Ok(server),
             (Some(0), Some(flaw)) => flaw.to_owned(),
             (Some(code), _) => format!("ended with code {code}"),
             (None, _) => "was killed".to_owned(),

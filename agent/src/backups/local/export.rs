@@ -38,7 +38,8 @@ impl DiskBackups {
             bytes_max: None,
         };
         let users = self.store.users(&self.cluster(&request.owner))?;
-        if !users.iter().any(|user| user.writes(&key.id)) {
+        // The pause of a claim that no pod mounts costs nothing.
+        if key.id.claim().is_none() && !users.iter().any(|user| user.writes(&key.id)) {
             return Ok(None);
         }
         let all = &self.sources(request)?;

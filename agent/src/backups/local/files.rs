@@ -75,7 +75,7 @@ impl Saving<'_> {
             let survey = self.on(source, &mut |_| Ok(()), |_| Survey::of(&source.folder))?;
             let is_in_place = self.is_live() && self.request.has_folders && !survey.has_mounts;
             if is_in_place && restic::can_read_in_place(&source.folder) {
-                archives.push(self.refer_to(source, &survey)?);
+                archives.push(self.refer_to(source, survey)?);
                 continue;
             }
             let mut size = if can_clone { 0 } else { survey.bytes };
@@ -291,9 +291,10 @@ impl Saving<'_> {
         let archive = Archive {
             volume: Some(key.to_string()),
             bytes,
-            is_empty: match key.id.host_folder() {
-                Some(_) => !inventory::has_other_files(&source.folder, &Default::default()),
-                None => !inventory::has_files(store.root(), key),
+            is_empty: !if key.id.is_data_folder() {
+                inventory::has_files(store.root(), key)
+            } else {
+                inventory::has_other_files(&source.folder, &Default::default())
             },
             digest,
             mark: store.mark(key).unwrap_or_default(),
@@ -303,13 +304,19 @@ impl Saving<'_> {
         LocalArchive { archive, path, live: None.into() }
     }
 
-    fn write_notes(&self, source: &Source, survey: &Survey) -> io::Result<()> {
-        fs::write(self.set.join(Notes::file_name(&source.name)), serde_json::to_vec(&survey.notes)?)
+    fn write_notes(
+        &self,
+        source: &Source,
+        mut notes: Notes,
+        archive: &Path,
+    ) -> Result<(), BackupError> {
+        self.backups.add_definitions(&mut notes, &[&source.key])?;
+        Ok(notes.write_beside(archive)?)
     }
 
-    fn refer_to(&self, source: &Source, survey: &Survey) -> Result<LocalArchive, BackupError> {
+    fn refer_to(&self, source: &Source, survey: Survey) -> Result<LocalArchive, BackupError> {
         fs::create_dir(self.copy_of(source))?;
-        self.write_notes(source, survey)?;
+        self.write_notes(source, survey.notes, &self.copy_of(source))?;
         let local = self.describe(source, self.copy_of(source), (survey.bytes, Archive::UNKNOWN));
         Ok(LocalArchive {
             live: Some((source.folder.clone(), source.origin.clone())).into(),
@@ -319,8 +326,8 @@ impl Saving<'_> {
 
     fn keep(&self, source: &Source, copy: TreeCopy) -> Result<LocalArchive, BackupError> {
         let (path, volume) = (self.copy_of(source), source.folder.clone());
-        let survey = Survey::of(&path)?;
-        self.write_notes(source, &survey)?;
+        let mut survey = Survey::of(&path)?;
+        self.write_notes(source, std::mem::take(&mut survey.notes), &path)?;
         if self.request.pass == CapturePass::Whole
             && survey.bytes / survey.entries.max(1) <= SMALL_FILE_BYTES
             && restic::can_read_in_place(&volume)
@@ -343,6 +350,9 @@ impl Saving<'_> {
             archive::write(&[(".".into(), from)], to, files).map(drop)
         })?;
         remove_tree(&copy)?;
+        if source.key.id.claim().is_some() {
+            self.write_notes(source, Notes::default(), &path)?;
+        }
         let measured = measure(&path, self.caller)?;
         Ok(self.describe(source, path, measured))
     }

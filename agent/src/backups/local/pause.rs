@@ -6,16 +6,18 @@ use std::sync::atomic::Ordering;
 use guard::control::{GuardRequest, ask};
 use guard::files::boottime_ms;
 use guard::pause::{JobPause, PauseError};
-use model::{BackupCause, VolumeId};
+use model::{BackupCause, VolumeId, VolumeKey};
 
 use super::capture::{Source, interrupted};
 use super::{DiskBackups, of_volume};
 use crate::backups::{BackupError, CaptureRequest};
 use crate::driver::{GuardPhase, JobState};
-use crate::volumes::{archive, users::User};
+use crate::volumes::{archive, claims::ClaimPause, users::User};
 
 /// The hours without another attempt after the first, second and later pauses that were in vain.
 const REST_HOURS: [u64; 3] = [1, 48, 168];
+/// Pods may stay paused this much longer than the copy may take, for the last question to Kubernetes.
+const PODS_MARGIN_MS: u64 = 5_000;
 
 /// A long pause that has had no result.
 pub(super) struct Setback {
@@ -50,6 +52,11 @@ fn ids_of<'a>(sources: &[&'a Source]) -> Vec<&'a VolumeId> {
     sources.iter().map(|source| &source.key.id).collect()
 }
 
+fn claims_among(sources: &[&Source]) -> Vec<VolumeKey> {
+    let keys = sources.iter().map(|source| &source.key);
+    keys.filter(|key| key.id.claim().is_some()).cloned().collect()
+}
+
 fn job_name(user: &User) -> String {
     if user.spec.is_task() {
         format!("a task of {}", user.spec.deployment)
@@ -69,7 +76,9 @@ impl DiskBackups {
         for Source { key, folder, .. } in sources {
             bytes += archive::disk_usage(folder).map_err(|error| of_volume(key, error.into()))?;
         }
-        if self.writers(&cluster, sources)?.is_empty() || request.is_requested {
+        let is_idle =
+            self.writers(&cluster, sources)?.is_empty() && claims_among(sources).is_empty();
+        if is_idle || request.is_requested {
             return Ok(bytes);
         }
         let setbacks = storage::lock(&self.setbacks);
@@ -88,9 +97,11 @@ impl DiskBackups {
         let locks = self.store.start_locks_of(cluster, &ids_of(sources));
         let no_starts = Vec::from_iter(locks.iter().map(|lock| lock.blocking_write()));
         let writers = self.writers(cluster, sources)?;
+        // Pods that cannot be frozen take their time to end.
+        let (asked_ms, pods) = (boottime_ms(), self.pause_pods(sources)?);
         let since_ms = boottime_ms();
         let is_late = || boottime_ms().saturating_sub(since_ms) >= self.pause_ms_max;
-        if writers.is_empty() {
+        if writers.is_empty() && pods.is_none() {
             // This copy may take any time, but delays a start no longer than a pause would.
             let starts: u64 = no_starts.iter().map(|count| count.load(Ordering::Relaxed)).sum();
             let mut no_starts = Some(no_starts);
@@ -104,7 +115,7 @@ impl DiskBackups {
             }
             return Ok(0);
         }
-        let copied = self.copy_paused(&writers, &is_late, bytes, copy);
+        let copied = self.copy_paused(&writers, pods, &is_late, bytes, copy);
         let now_ms = boottime_ms();
         let was_long = now_ms.saturating_sub(since_ms) >= self.pause_ms_max / 3;
         let (mut setbacks, key) = (storage::lock(&self.setbacks), (cluster.clone(), sources.len()));
@@ -117,7 +128,14 @@ impl DiskBackups {
             }
             Err(_) => {}
         }
-        copied.map(|()| now_ms.saturating_sub(since_ms))
+        copied.map(|()| now_ms.saturating_sub(asked_ms))
+    }
+
+    fn pause_pods(&self, sources: &[&Source]) -> Result<Option<Box<dyn ClaimPause>>, BackupError> {
+        let (keys, ms_max) = (claims_among(sources), self.pause_ms_max + PODS_MARGIN_MS);
+        let Some(first) = keys.first() else { return Ok(None) };
+        let pause = self.store.ask_claims(|claims| claims.pause(&keys, ms_max));
+        pause.map(Some).map_err(|error| of_volume(first, error))
     }
 
     /// The jobs and tasks that may change the sources. Fails unless all can be paused.
@@ -145,6 +163,7 @@ impl DiskBackups {
     fn copy_paused(
         &self,
         writers: &[User],
+        pods: Option<Box<dyn ClaimPause>>,
         is_late: &dyn Fn() -> bool,
         bytes: u64,
         copy: CopyAll<'_>,
@@ -168,11 +187,16 @@ impl DiskBackups {
             return Err(BackupError::new(BackupCause::CannotPause, message));
         }
         let mut check = |_| match pauses.iter().find(|(_, pause)| !pause.holds()) {
-            None => Ok(()),
-            Some(_) if is_late() => Err(self.too_large(bytes)),
-            Some((user, _)) => Err(ended(user)),
+            None if pods.is_none() || !is_late() => Ok(()),
+            Some((user, _)) if !is_late() => Err(ended(user)),
+            _ => Err(self.too_large(bytes)),
         };
-        copy(&mut check).and_then(|()| check(0))
+        copy(&mut check).and_then(|()| check(0))?;
+        // This asks Kubernetes, so it is no part of each check.
+        if pods.is_some_and(|pause| !pause.holds()) {
+            return Err(interrupted("a pod has started during the copy"));
+        }
+        Ok(())
     }
 
     pub(super) fn too_large(&self, bytes: u64) -> BackupError {

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 
 use model::{BackupCause, DriverKind, VolumeKey};
 
+use super::claims::{Definitions, definitions_in};
+use super::survey::Notes;
 use super::{Caller, DiskBackups, key_of, of_volume};
 use crate::backups::{BackupError, KeptData, PlaceRequest, PutBackRequest};
 use crate::volumes::exchange::{Exchange, Filling, Purpose};
@@ -40,6 +42,7 @@ impl DiskBackups {
             wanted.insert(key_of(owner, name)?, Some((local.path.clone(), local.archive.driver)));
         }
         caller.check()?;
+        self.provide_claims(&mut wanted, &definitions_in(&request.archives)?)?;
         let (revision, replace) = (request.revision, request.overwrite);
         self.exchange(wanted, Exchange { purpose: Purpose::Restore, revision, replace })
     }
@@ -71,7 +74,25 @@ impl DiskBackups {
             }
             wanted.insert(key.clone(), is_kept.then_some((folder, None)));
         }
+        self.provide_claims(&mut wanted, &Definitions::new())?;
         self.exchange(wanted, Exchange { purpose, revision: *revision, replace: true })
+    }
+
+    /// Creates the claims that are absent. One that only has to become empty is left to its chart, if it has no definition.
+    fn provide_claims(
+        &self,
+        wanted: &mut NewFolders,
+        definitions: &Definitions,
+    ) -> Result<(), BackupError> {
+        for key in Vec::from_iter(wanted.keys().cloned()) {
+            let Some(name) = Notes::claim_name(&key) else { continue };
+            let provided =
+                self.store.provide_claim(&key, definitions.get(&name).map(Vec::as_slice));
+            if !provided.map_err(|error| of_volume(&key, error))? && wanted[&key].is_none() {
+                wanted.remove(&key);
+            }
+        }
+        Ok(())
     }
 
     fn exchange(&self, wanted: NewFolders, terms: Exchange) -> Result<(), BackupError> {

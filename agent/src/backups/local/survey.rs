@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use model::Digest;
+use model::{Digest, VolumeKey};
 use serde::{Deserialize, Serialize};
 
 use crate::volumes::copy::data_bytes;
@@ -26,11 +26,33 @@ pub(in crate::backups) struct Notes {
     pub(in crate::backups) sparse: BTreeMap<String, Properties>,
     /// The targets of symbolic links that are not UTF-8, which such a restic changes when it saves them.
     pub(in crate::backups) targets: BTreeMap<String, OsString>,
+    /// The definitions of the claims that the archive stands for, in hexadecimal, by [`Self::claim_name`]. They may have
+    /// secrets.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(in crate::backups) claims: BTreeMap<String, String>,
 }
 
 impl Notes {
     pub(in crate::backups) fn file_name(folder: &str) -> String {
         format!(".{folder}.json")
+    }
+
+    /// The file with the notes of the archive at this path.
+    pub(in crate::backups) fn beside(archive: &Path) -> PathBuf {
+        let name = archive.file_name().unwrap_or_default().to_string_lossy();
+        archive.with_file_name(Self::file_name(&name))
+    }
+
+    pub(super) fn claim_name(key: &VolumeKey) -> Option<String> {
+        key.id.claim().map(|(namespace, name)| format!("{namespace}/{name}"))
+    }
+
+    pub(in crate::backups) fn write_beside(&self, archive: &Path) -> io::Result<()> {
+        let (path, text) = (Self::beside(archive), serde_json::to_vec(self)?);
+        if self.claims.is_empty() {
+            return std::fs::write(path, text);
+        }
+        guard::files::write_with_mode(&path, &text, 0o600)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Backups of volumes without jobs. The tests of guards have those with running ones.
 
+mod claims;
+
 use model::{DumpFiles, Name, Revision};
 
 use super::*;
@@ -60,7 +62,7 @@ async fn set_brings_all_volumes_of_a_deployment_to_an_empty_host() {
     assert_eq!(Vec::from_iter(files), ["data", "pg_0", "pg_0_var_lib"]);
     // A stopped deployment writes no dump.
     let method = CaptureMethod::Dump(
-        JobProgram { application: None, command: Vec::new() },
+        JobProgram { application: None, command: Vec::new(), pod: String::new() },
         DumpFiles::Omitted,
     );
     let second = backups(&from).capture(&CaptureRequest { method, ..request("2") }).await.unwrap();

@@ -92,6 +92,12 @@ impl Download<'_> {
     /// See [`BackupRepositories::download`](crate::backups::BackupRepositories::download).
     pub(super) async fn run(&self, to: Option<&Path>) -> Result<Option<Digest>, BackupError> {
         let (Self { archive, name, .. }, to) = (self, to.map(Path::to_owned));
+        if let Some(to) =
+            to.clone().filter(|to| archive.is_of_chart() && !Notes::beside(to).exists())
+        {
+            let notes = Notes { claims: self.notes().await?.claims, ..Notes::default() };
+            blocking(move || notes.write_beside(&to)).await?;
+        }
         // One byte more changes the digest.
         let bytes_max = archive.bytes.saturating_add(1);
         let digest = match to {

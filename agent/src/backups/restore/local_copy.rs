@@ -98,7 +98,9 @@ impl BackupHost {
         revision: Revision,
     ) -> Result<String, BackupError> {
         let (_, Downloads { set, archives, .. }) = self.fetch_copy(copy, set).await?;
-        let later = present.iter().filter(|id| !copy.summary.volumes.contains(id));
+        // A claim that the copy lacks may be older than it, or somebody else's.
+        let later =
+            present.iter().filter(|id| !copy.summary.volumes.contains(id) && id.claim().is_none());
         let emptied =
             later.map(|id| format!("{}/{}/{id}", owner.deployment, owner.cluster)).collect();
         let request = PlaceRequest { owner, revision, archives, emptied, overwrite: true };

@@ -31,6 +31,7 @@ pub(in crate::backups) fn load_program(
             Ok(JobProgram {
                 application: record.dump_application.clone(),
                 command: dump.load.clone(),
+                pod: dump.pod.0.clone(),
             })
         }
         _ => {
@@ -167,7 +168,7 @@ impl BackupHost {
             let archive = Archive { volume, ..local.archive.clone() };
             Some(LocalArchive { archive, ..local.clone() })
         });
-        let request = PlaceRequest {
+        let mut request = PlaceRequest {
             owner: self.owner(policy),
             revision: Revision(order.id),
             archives: archives.collect(),
@@ -178,6 +179,9 @@ impl BackupHost {
             let message = "the backup lacks one of the volumes that wait for it";
             return Err(BackupError::new(BackupCause::NotFound, message));
         }
+        // The notes of a chart's dump define its claims.
+        let dump = dump_of(downloads).ok().filter(|dump| dump.archive.is_of_chart());
+        request.archives.extend(dump.cloned());
         self.parts.local.place(&request).await
     }
 

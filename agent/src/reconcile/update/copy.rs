@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{JobKey, Name, Revision, VolumeId, Workload};
+use model::{DriverKind, JobKey, Name, Revision, VolumeId, Workload};
 
-use super::{Member, Parts, Unit};
+use super::{ChartUsers, Member, Parts, Unit};
 use crate::agent_state::{AcceptedOrder, Launch, SavedJob, Stage};
 use crate::reconcile::start_order::has_completed;
 use crate::reconcile::{ObservedJob, ReconcileInput, ReconcilePlan};
@@ -84,9 +84,11 @@ pub struct DataUsers {
     pub failed_probation: Option<Revision>,
     /// The revision of the host's orders.
     pub orders_revision: Revision,
+    /// The charts among them.
+    pub charts: Option<ChartUsers>,
 }
 
-fn place_of(key: &JobKey) -> (Name, Name) {
+pub(super) fn place_of(key: &JobKey) -> (Name, Name) {
     (key.deployment.clone(), key.cluster.clone())
 }
 
@@ -138,8 +140,9 @@ impl<'a> Unit<'a> {
         let place = place_of(replaced.first()?.key);
         // The others reach the data only through a job that writes it, so they run on until the switch.
         replaced.retain(|member| {
-            let launched = member.job.launched_under(member.order);
-            rule.is_written_by(member.key, launched.unwrap_or(member.ordered()))
+            let present = member.job.launched_under(member.order).unwrap_or(member.ordered());
+            // The hooks of a chart's upgrade need its pods, so the last pass only pauses them.
+            present.driver != DriverKind::Helm && rule.is_written_by(member.key, present)
         });
         // A job on standby that the host could not fall back to would end for good.
         replaced.retain(|member| {

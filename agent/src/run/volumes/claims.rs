@@ -1,0 +1,50 @@
+//! Tells control of the claims of charts, once in each session and again when they change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::convert::volume::claim_to_proto;
+use api::v1;
+use model::ClaimFacts;
+
+use super::NAMES_MAX;
+
+/// The claims as control has them once the news is sent.
+#[derive(Default)]
+pub(super) struct ClaimNews {
+    pub(super) told: BTreeMap<String, ClaimFacts>,
+    released: BTreeSet<String>,
+    unsent: Vec<v1::ClaimReport>,
+    unsent_released: Vec<String>,
+}
+
+impl ClaimNews {
+    /// Takes the result of a scan. A report would bring back the row of a claim that `is_doomed`.
+    pub(super) fn take(
+        &mut self,
+        claims: BTreeMap<String, ClaimFacts>,
+        released: BTreeSet<String>,
+        is_doomed: impl Fn(&String) -> bool,
+    ) {
+        self.told.retain(|name, _| claims.contains_key(name));
+        for (name, facts) in claims.into_iter().filter(|(name, _)| !is_doomed(name)) {
+            if self.told.insert(name.clone(), facts) != Some(facts) {
+                self.unsent_released.retain(|other| *other != name);
+                self.unsent.retain(|report| report.volume != name);
+                self.unsent.push(claim_to_proto(&name, facts));
+            }
+        }
+        self.unsent.retain(|report| self.told.contains_key(&report.volume));
+        self.unsent_released.extend(released.difference(&self.released).cloned());
+        self.released = released;
+    }
+
+    pub(super) fn is_sent(&self) -> bool {
+        self.unsent.is_empty() && self.unsent_released.is_empty()
+    }
+
+    pub(super) fn add_to(&mut self, report: &mut v1::VolumeReport) {
+        let (claims, released) = (&mut self.unsent, &mut self.unsent_released);
+        report.claims = claims.split_off(claims.len().saturating_sub(NAMES_MAX));
+        report.released = released.split_off(released.len().saturating_sub(NAMES_MAX));
+    }
+}
