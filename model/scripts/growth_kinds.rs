@@ -52,7 +52,7 @@ kinds! {
         Window Operation Notifier Silence LogSink GitSource BackupPolicy HostConfig;
     ReleaseCommand: Submit Retire Certify Revoke Retry IssueToken Begin Append Report;
     VolumeCommand: Delete DeleteWithDeployment Imported ImportedArchive Exported Choose Backup Report
-        ReportData Restore Move ReportMissing Recheck AcceptLoss ReportChangedFiles;
+        ReportData Restore Move ReportMissing Recheck AcceptLoss ReportChangedFiles ReportClaims;
     CatalogCommand: SetSource Sync ReplaceContent Expire Prune;
     TaskCommand: Cancel Retry DropDatabase Report Repeat;
     InfrastructureCommand: SetCalendar UpdateNow AdvanceOperation RetryOperation Report Restart

@@ -6,12 +6,13 @@ use crate::{
     verbs::operator,
 };
 use model::{
-    Assignment, Caller, Command, DataMark, DataReport, FoundCopy, Revision, RunningCopy, Uid,
-    VolumeCommand, VolumeKey,
+    Assignment, Caller, ClaimFacts, Command, DataMark, DataReport, FoundCopy, Revision,
+    RunningCopy, Uid, VolumeCommand, VolumeKey,
 };
 
 /// `volume delete|import|use|accept|found|deleted|missing acme/h1 shop/north/data`, the same with `export|unpack` and the name of an
-/// archive or with `changed` and a path, `volume purge acme/shop` and `volume recheck acme/h1`.
+/// archive or with `changed` and a path, `volume purge acme/shop` and `volume recheck acme/h1`. For claims there are `released`
+/// and `claim`, with `[obstacle=Unbound] [unused] [foreign]`.
 pub(crate) fn command(words: &mut ScriptWords) -> ParseResult<(Caller, Command)> {
     let action = words.next()?;
     let (tenant, host) = words.pair()?;
@@ -34,6 +35,21 @@ pub(crate) fn command(words: &mut ScriptWords) -> ParseResult<(Caller, Command)>
         "changed" => {
             caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
             VolumeCommand::ReportChangedFiles(key()?, vec![words.next()?])
+        }
+        "claim" | "released" => {
+            caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+            let (key, mut claims, mut released) = (key()?, Vec::new(), Vec::new());
+            let obstacle = words.take("obstacle").map(|word| serde_json::from_value(word.into()));
+            let (is_unused, is_foreign) = (words.flag("unused"), words.flag("foreign"));
+            if action == "claim" {
+                claims.push((
+                    key,
+                    ClaimFacts { obstacle: obstacle.transpose()?, is_unused, is_foreign },
+                ));
+            } else {
+                released.push(key);
+            }
+            VolumeCommand::ReportClaims { tenant, host, claims, released }
         }
         "export" => VolumeCommand::Exported(key()?, parse::digest(&words.next()?)),
         "unpack" => VolumeCommand::ImportedArchive(key()?, parse::digest(&words.next()?)),

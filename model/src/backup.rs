@@ -11,7 +11,7 @@ mod policy;
 mod shared_login;
 mod update_copy;
 
-pub use coverage::{HostPathChoices, Unprotected};
+pub use coverage::{HostPathChoices, Unprotected, UnsavedClaim};
 pub use failure::{BackupCause, BackupFailure};
 pub use order::{BackupOrder, BackupTarget};
 pub use policy::{BackupDump, BackupMethod, BackupPolicy, DumpFiles, Retention};

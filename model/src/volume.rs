@@ -94,7 +94,7 @@ pub struct StoredVolume {
     /// The first paths at which the site's version has stayed in place of a shipped one.
     pub changed_files: Added<1850, Vec<String>>,
     /// The last report of its agent, if it is a claim.
-    pub claim: Added<1900, Option<crate::ClaimFacts>>,
+    pub claim: Added<1885, Option<crate::ClaimFacts>>,
 }
 
 /// A deployment that was deleted, and whose volumes stay.
@@ -224,14 +224,15 @@ impl State {
             }
             _ => None,
         });
-        paths.collect()
+        paths.filter(|path| VolumeId::of_job(job, path).claim().is_none()).collect()
     }
 
-    /// The declared volumes of a job, its data folder and its host folders.
+    /// The declared volumes of a job, its data folder, its host folders and its claims.
     pub fn volumes_of_job(&self, job: &JobKey, workload: &Workload) -> Vec<VolumeId> {
         let mut all = self.declared_volumes(job, workload);
         all.push(VolumeId::of_job(job, ""));
         all.extend(self.host_folders_of(job, workload));
+        all.extend(self.claims_of(job, workload));
         all
     }
 

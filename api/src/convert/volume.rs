@@ -56,7 +56,11 @@ pub fn to_proto(state: &State, key: &VolumeKey, copy: &StoredVolume) -> v1::Stor
         update_copies: state.update_copies_of(key).map(|own| field::time(own.time)).collect(),
         changed_files: copy.changed_files.0.clone(),
         claim: key.id.claim().map(|(namespace, name)| format!("{namespace}/{name}")),
-        backup_obstacle: copy.claim.and_then(|facts| facts.obstacle).map(|why| why.to_string()),
+        backup_obstacle: copy
+            .claim
+            .filter(|facts| facts.has_data())
+            .and_then(|facts| facts.obstacle)
+            .map(|why| why.to_string()),
         is_foreign: copy.claim.is_some_and(|facts| facts.is_foreign),
         restore: super::restore::pending(state, key, copy),
         loss: state.awaited_data(key).or_else(|| state.open_loss(key).map(ToString::to_string)),

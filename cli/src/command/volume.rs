@@ -102,6 +102,9 @@ fn state(row: &Value) -> String {
         {
             format!("without its data from {}", word(&row["lost_on"]))
         }
+        None if row["backup_obstacle"].is_string() && row["state"] == "in_use" => {
+            "in use, no backup possible".to_owned()
+        }
         None => word(&row["state"]).replace('_', " "),
     }
 }
@@ -257,6 +260,7 @@ pub(super) fn say_list(session: &Session, heading: &str, rows: &[Value]) {
         let size =
             if row["size_bytes"].is_null() { String::new() } else { format!(", {}", size(row)) };
         let copies = match copies(row) {
+            _ if row["is_foreign"] == true => ", a claim that stays in Kubernetes".to_owned(),
             None if row["host_path"].is_string() => ", a host path whose files stay".to_owned(),
             None => String::new(),
             Some(1) => ", with its copy from before an update".to_owned(),

@@ -2,7 +2,7 @@
 
 use super::{BackupPolicy, policy::invalid};
 use crate::{
-    DriverKind, Name, Rejection, State, VolumeKey, Workload,
+    ClaimObstacle, DriverKind, Job, JobKey, Name, Rejection, State, VolumeKey, Workload,
     catalog::volume::is_plain,
     decide::check::{self, CheckResult},
     limits::PATH_MAX_BYTES,
@@ -17,6 +17,8 @@ use std::{
 
 /// Most paths in each list of a policy.
 const PATHS_MAX: usize = 256;
+/// Most claims of a deployment that a policy lists. Their names may differ from site to site.
+const CLAIMS_MAX: usize = 32;
 /// Paths that a rejection names.
 const NAMED_MAX: usize = 8;
 
@@ -78,11 +80,23 @@ pub struct Unprotected {
     pub application: Name,
     /// The data in words, such as `the host path /srv/media`.
     pub data: String,
+    /// The reason, if it is a claim that its agent cannot copy.
+    pub obstacle: Option<ClaimObstacle>,
+}
+
+/// A claim on one host that no backup has. For an agent that reports none it stands for all of a chart.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnsavedClaim<'a> {
+    /// The host.
+    pub host: &'a Name,
+    /// The claim.
+    pub data: Unprotected,
 }
 
 impl fmt::Display for Unprotected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {}/{}", self.data, self.deployment, self.application)
+        write!(f, "{} of {}/{}", self.data, self.deployment, self.application)?;
+        self.obstacle.map_or(Ok(()), |obstacle| write!(f, " ({})", obstacle.cause()))
     }
 }
 
@@ -95,18 +109,55 @@ impl Unprotected {
     ) -> impl Iterator<Item = Self> {
         let paths = workload.process.host_folders().into_iter();
         let paths = paths.filter(move |path| !policy.is_some_and(|own| own.host_paths.saves(path)));
-        let paths = paths.map(|path| format!("the host path {path}"));
-        let claims =
-            (workload.driver == DriverKind::Helm).then(|| "the Kubernetes volumes".to_owned());
-        paths.chain(claims).map(move |data| Self {
+        paths.map(move |path| Self {
             deployment: deployment.clone(),
             application: application.clone(),
-            data,
+            data: format!("the host path {path}"),
+            obstacle: None,
         })
     }
 }
 
 impl State {
+    /// The claims of a job's host that cannot be copied.
+    fn unsaved_claims_of<'a>(&self, key: &JobKey, job: &'a Job) -> Vec<UnsavedClaim<'a>> {
+        let host = job.last_host().filter(|_| job.workload.driver == DriverKind::Helm);
+        let Some(host) = host else { return Vec::new() };
+        let unsaved = |data: String, obstacle: Option<ClaimObstacle>| {
+            let (deployment, application) = (key.deployment.clone(), key.application.clone());
+            UnsavedClaim { host, data: Unprotected { deployment, application, data, obstacle } }
+        };
+        if !self.reports_claims(&key.tenant, host) {
+            return vec![unsaved("the volume claims".to_owned(), None)];
+        }
+        let all = self.volumes_in(&key.tenant, &key.deployment, &key.cluster);
+        let here = all.filter(|(at, copy)| at.host == *host && !copy.deleting);
+        let claims = here.filter_map(|(at, copy)| {
+            let (namespace, name) = at.id.claim().filter(|_| at.job().as_ref() == Some(key))?;
+            let obstacle = copy.claim.filter(|facts| facts.has_data())?.obstacle?;
+            Some(unsaved(format!("the volume claim {namespace}/{name}"), Some(obstacle)))
+        });
+        claims.collect()
+    }
+
+    /// Whether control learns of the claims on a host.
+    pub fn reports_claims(&self, tenant: &Name, host: &Name) -> bool {
+        !self.is_before(18) && self.host(tenant, host).is_none_or(|row| !row.agent_lacks(18))
+    }
+
+    /// The claims of a deployment's charts that cannot be copied.
+    pub fn unsaved_claims<'a>(
+        &'a self,
+        tenant: &'a Name,
+        deployment: &'a Name,
+    ) -> Vec<UnsavedClaim<'a>> {
+        let specs = self.deployment(tenant, deployment).into_iter().flat_map(|row| row.specs());
+        let mut workloads = specs.flat_map(|(at, ..)| self.workloads_of(tenant, deployment, at));
+        let has_chart = workloads.any(|(_, workload)| workload.driver == DriverKind::Helm);
+        let jobs = self.jobs_of(tenant, deployment).take_while(|_| has_chart);
+        jobs.flat_map(|(key, job)| self.unsaved_claims_of(key, job)).collect()
+    }
+
     /// The data of the jobs on a host that no policy saves.
     pub fn unprotected_on(&self, tenant: &Name, host: &Name) -> BTreeSet<Unprotected> {
         // A declared loss has taken the jobs from the host.
@@ -121,17 +172,24 @@ impl State {
             .chain(near.filter(|(_, job)| job.data_on.as_ref() == Some(host)));
         jobs.flat_map(|(key, job)| {
             let policy = self.backup_policy_of(tenant, &key.deployment).map(|(_, policy)| policy);
+            let claims = self.unsaved_claims_of(key, job).into_iter().map(|claim| claim.data);
             Unprotected::host_paths(&key.deployment, &key.application, &job.workload, policy)
+                .chain(claims)
         })
         .collect()
     }
 
     /// The data of a policy's deployments that it leaves out.
     pub fn unprotected_by(&self, tenant: &Name, policy: &BackupPolicy) -> BTreeSet<Unprotected> {
+        let claims = policy.deployments.keys().flat_map(|name| {
+            let all = self.unsaved_claims(tenant, name).into_iter().map(|claim| claim.data);
+            BTreeSet::from_iter(all).into_iter().take(CLAIMS_MAX)
+        });
         let all = self.workloads_under(tenant, policy);
         all.flat_map(|(deployment, application, workload)| {
             Unprotected::host_paths(deployment, application, workload, Some(policy))
         })
+        .chain(claims)
         .collect()
     }
 
@@ -206,8 +264,9 @@ impl State {
         })
     }
 
-    /// Whether this is a host folder that backups and restores leave alone.
-    pub fn is_unsaved_folder(&self, key: &VolumeKey) -> bool {
+    /// Whether this is a host folder or a claim that backups and restores leave alone.
+    pub fn is_left_out(&self, key: &VolumeKey) -> bool {
         key.id.host_folder().is_some() && !self.is_saved_folder(key)
+            || self.claim_facts(key).is_some_and(|facts| facts.obstacle.is_some())
     }
 }

@@ -116,7 +116,7 @@ impl State {
             (&volume.deployment, &volume.cluster) == (&key.deployment, &key.cluster)
                 && !copy.deleting
                 && !volume.id.is_replaced()
-                && (copy.restore.is_some() || !self.is_unsaved_folder(volume))
+                && (copy.restore.is_some() || !self.is_left_out(volume))
                 && !matches!(volume.id, VolumeId::OfJob { slot: Slot::Run(_), .. })
                 && (self.is_current_copy(volume)
                     || copy.loss.is_some()

@@ -69,7 +69,7 @@ pub struct BackupDump {
     /// The way in which the files of that application are saved beside it.
     pub files: Added<1716, DumpFiles>,
     /// The pod or workload of a chart, as for `--pod`; empty for the only pod that mounts a claim.
-    pub pod: Added<1901, String>,
+    pub pod: Added<1886, String>,
 }
 
 /// The way in which files are saved beside a dump. Variants are appended only.

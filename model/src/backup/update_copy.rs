@@ -182,7 +182,8 @@ fn position(specs: &[(Revision, &DeploymentSpec)], revision: Revision) -> usize 
 }
 
 impl Workload {
-    /// Differs if the image, the command or the environment does. Restarts and new passwords do not count.
+    /// Differs if the image, the command, the environment or a chart's values do. Restarts and new passwords in variables
+    /// do not count.
     pub fn program_mark(&self) -> u64 {
         let env = self.env.iter().filter(|(name, _)| !name.starts_with("MUSTER_RESTARTS"));
         let env = env.map(|(name, value)| {
@@ -191,7 +192,13 @@ impl Workload {
                 || with_password_keys(value.clone(), |stem| Some(stem.to_owned()));
             (name, login.unwrap_or_else(without_digests))
         });
-        portable_hash(&(self.image, &self.process.command, &self.process.args, Vec::from_iter(env)))
+        let (process, chart) = (&self.process, &self.process.chart);
+        let mark =
+            portable_hash(&(self.image, &process.command, &process.args, Vec::from_iter(env)));
+        if self.driver != crate::DriverKind::Helm {
+            return mark;
+        }
+        portable_hash(&(mark, &chart.values, &chart.set, &*chart.images, &process.files))
     }
 }
 
@@ -214,6 +221,7 @@ impl State {
             let paths = Unprotected::host_paths(name, application, workload, None);
             all.extend(paths.map(|path| path.to_string()));
         }
+        all.extend(self.unsaved_claims(tenant, name).iter().map(|claim| claim.data.to_string()));
         all
     }
 

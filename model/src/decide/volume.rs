@@ -102,7 +102,9 @@ impl Decision<'_> {
             let key = VolumeKey::of(job, id, &host);
             let current = self.state.current_copy(key.clone()).map(|(at, _)| at.host.clone());
             // A data folder becomes a volume when an agent finds files in it.
-            let is_unused = key.id.is_data_folder() && current.is_none();
+            let is_unused = key.id.is_data_folder() && current.is_none()
+                || key.id.claim().is_some()
+                    && self.state.current_copy(key.clone()).is_none_or(|(_, at)| at.is_unbound());
             let is_per_host = matches!(job.slot, Slot::Host(_));
             let is_current = if is_per_host {
                 self.state.volumes.contains(&key)
@@ -152,7 +154,7 @@ impl Decision<'_> {
             given_up_in: Added::default(),
             is_fresh: Added::default(),
             changed_files: Added::default(),
-            claim: Added::default(),
+            claim: self.state.claim_facts(&key).into(),
         });
         let used = volume.used;
         change(&mut volume);
@@ -352,17 +354,7 @@ impl Decision<'_> {
 
     /// Whether the job of a found copy is stopped on its host, or ran there last, and no copy is known as used.
     fn was_used_last(&self, key: &VolumeKey) -> bool {
-        let VolumeKey {
-            tenant,
-            deployment,
-            cluster,
-            id: VolumeId::OfJob { application, slot, .. },
-            ..
-        } = key.clone()
-        else {
-            return false;
-        };
-        let job = self.state.jobs.get(&JobKey { tenant, deployment, cluster, application, slot });
+        let job = key.job().and_then(|job| self.state.jobs.get(&job));
         job.and_then(|job| job.last_host()) == Some(&key.host)
             && self.state.copies_of(key.clone()).all(|(_, copy)| copy.used == Revision(0))
     }

@@ -27,7 +27,7 @@ pub(crate) fn current_copies<'a>(
         state.current_copy(volume.clone()).or_else(|| state.inherited_folder(&volume, workload))
     };
     let copies = state.volumes_of_job(key, workload).into_iter().filter_map(current);
-    copies.filter(|copy| !is_outdated(state, key, *copy)).collect()
+    copies.filter(|copy| !is_outdated(state, key, *copy) && !copy.1.is_unbound()).collect()
 }
 
 /// Whether an agent found this copy after the job had moved on. The job's newer data may have no row, because the
@@ -64,9 +64,9 @@ pub(super) fn copy_binds(
     if *copy.awaits_first_use && copy.loss.is_none() {
         return is_held_by(state, key, workload, &at.host);
     }
-    // The row of a host folder is that of one job, so other jobs on the host do not matter.
+    // The row of a host folder or a claim is that of one job, so other jobs on the host do not matter.
     let is_in_use = || {
-        at.id.host_folder().is_none()
+        !at.id.never_moves()
             && state.host(&at.tenant, &at.host).is_some_and(|row| may_write(state, key, row))
     };
     binds(state, key, workload, &at.host) && (!state.is_given_up(at, copy) || is_in_use())

@@ -4,8 +4,8 @@
 //! knows which claims a release has, so the rows follow its reports. A claim has no mark, and never moves. No rule about a
 //! claim may end the placement of a running chart, because that uninstalls the release.
 
-use super::VolumeId;
-use crate::JobKey;
+use super::{StoredVolume, VolumeId, VolumeKey};
+use crate::{CopyConflict, DriverKind, Job, JobKey, LossCause, Name, State, Workload};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -38,6 +38,18 @@ pub enum ClaimObstacle {
     OfOperator,
 }
 
+impl ClaimFacts {
+    /// Whether it has a volume.
+    pub fn has_data(self) -> bool {
+        self.obstacle != Some(ClaimObstacle::Unbound)
+    }
+
+    /// The facts after a report. A claim never loses its volume, so such a report is of a successor, and must not hide the loss.
+    pub(crate) fn updated(self, reported: Self) -> Self {
+        if self.has_data() && !reported.has_data() { self } else { reported }
+    }
+}
+
 impl ClaimObstacle {
     /// The reason, to follow "because".
     pub fn cause(self) -> &'static str {
@@ -54,9 +66,7 @@ impl ClaimObstacle {
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Unbound => "wait until a pod mounts it",
-            Self::SeveralNodes | Self::NotAFolder => {
-                "add a dump to the policy, or use the backups of its storage"
-            }
+            Self::SeveralNodes | Self::NotAFolder => "use the backups of its storage",
             Self::NoAccess => {
                 "run the agent as root on the node, or import the cluster with `muster cluster import --backups`"
             }
@@ -81,5 +91,106 @@ impl VolumeId {
     pub fn claim(&self) -> Option<(&str, &str)> {
         let Self::OfJob { path, .. } = self else { return None };
         path.strip_prefix(SIGN)?.split_once('/').filter(|(_, name)| !name.contains('/'))
+    }
+
+    /// Whether its data stays on its host when its job has to leave.
+    pub fn never_moves(&self) -> bool {
+        self.host_folder().is_some() || self.claim().is_some()
+    }
+}
+
+impl VolumeKey {
+    /// The job of an unnamed volume, which need not exist.
+    pub(crate) fn job(&self) -> Option<JobKey> {
+        let Self { tenant, deployment, cluster, id, .. } = self.clone();
+        let VolumeId::OfJob { application, slot, .. } = id else { return None };
+        Some(JobKey { tenant, deployment, cluster, application, slot })
+    }
+}
+
+impl StoredVolume {
+    /// Whether it is a claim without a volume, which has nothing to lose.
+    pub(crate) fn is_unbound(&self) -> bool {
+        self.claim.is_some_and(|facts| !facts.has_data())
+    }
+
+    /// Whether it is a claim that was lost with its host's row. Its job has waited since, so a claim that the host reports again has the data.
+    pub(crate) fn is_of_deleted_host(&self, host: &Name) -> bool {
+        let loss = self.loss.as_deref().filter(|_| self.claim.is_some() && self.is_lost());
+        loss.is_some_and(|loss| loss.cause == LossCause::HostDeleted && loss.host == *host)
+    }
+}
+
+impl State {
+    /// The claims of a chart's job on all hosts, without those that its release no longer uses.
+    pub(super) fn claims_of(&self, job: &JobKey, workload: &Workload) -> Vec<VolumeId> {
+        if workload.driver != DriverKind::Helm {
+            return Vec::new();
+        }
+        let first = VolumeKey::of(job, VolumeId::of_job(job, SIGN), &Name::first());
+        let all =
+            self.volumes.range(first..).take_while(|(key, _)| key.job().as_ref() == Some(job));
+        let used = all.filter(|(_, copy)| copy.claim.is_some_and(|facts| !facts.is_unused));
+        let mut ids: Vec<VolumeId> = used.map(|(key, _)| key.id.clone()).collect();
+        ids.dedup();
+        ids
+    }
+
+    /// The facts of a claim. A host without a row gets those of the current copy.
+    pub(crate) fn claim_facts(&self, key: &VolumeKey) -> Option<ClaimFacts> {
+        key.id.claim().filter(|_| !self.is_before(18))?;
+        let current = || self.current_copy(key.clone()).map(|(_, copy)| copy);
+        Some(
+            self.volumes.get(key).or_else(current).and_then(|copy| *copy.claim).unwrap_or_default(),
+        )
+    }
+
+    /// Whether an agent's report of a claim changes the state. A restore keeps the facts with which it began.
+    pub fn is_news_of_claim(&self, key: &VolumeKey, facts: ClaimFacts) -> bool {
+        if self.is_before(18) || key.id.claim().is_none() {
+            return false;
+        }
+        let Some(copy) = self.volumes.get(key) else {
+            let host = self.host(&key.tenant, &key.host);
+            return host.is_some_and(|row| row.drivers.contains(&DriverKind::Helm));
+        };
+        copy.restore.is_none()
+            && (copy.claim.is_none_or(|known| known.updated(facts) != known)
+                || *copy.doubt == Some(CopyConflict::Unreadable)
+                || facts.has_data() && copy.is_of_deleted_host(&key.host))
+    }
+
+    /// Whether an agent may give this claim up. Only an operator ends a loss or a restore.
+    pub fn may_release_claim(&self, key: &VolumeKey) -> bool {
+        self.volumes.get(key).is_some_and(|copy| {
+            copy.claim.is_some() && copy.restore.is_none() && (copy.loss.is_none() || copy.deleting)
+        })
+    }
+
+    /// Whether this is a claim whose end is no loss: it has no data, an operator replaces it, or no release needs it.
+    pub(crate) fn is_dispensable_claim(&self, key: &VolumeKey) -> bool {
+        let at = || (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+        self.volumes.get(key).and_then(|copy| *copy.claim).is_some_and(|facts| {
+            facts.is_unused
+                || matches!(
+                    facts.obstacle,
+                    Some(ClaimObstacle::Unbound | ClaimObstacle::OfOperator)
+                )
+                || !self.deployment_clusters.contains(&at())
+        })
+    }
+
+    /// Whether this is a claim on a host whose agent cannot list claims.
+    pub(crate) fn is_unlisted_claim(&self, key: &VolumeKey) -> bool {
+        self.claim_facts(key).is_some()
+            && self.host(&key.tenant, &key.host).is_some_and(|row| row.agent_lacks(18))
+    }
+
+    /// Whether a stopped chart has to stay so for its claims. A start elsewhere, or later, would uninstall it first.
+    pub(crate) fn waits_for_claims(&self, key: &JobKey, job: &Job, workload: &Workload) -> bool {
+        job.placements.last().is_some_and(|copy| {
+            !self.claims_of(key, workload).is_empty()
+                && super::binding::is_usable(self, key, workload, &copy.host).is_err()
+        })
     }
 }

@@ -65,10 +65,10 @@ impl VolumeId {
 }
 
 impl State {
-    /// Whether this is a host folder that keeps jobs on a host which they should leave.
+    /// Whether this is a host folder or a claim that keeps jobs on a host which they should leave.
     pub(super) fn holds_back_move(&self, key: &VolumeKey) -> bool {
         let groups = || MovedGroup::all_on(self, &key.tenant, &key.host);
-        key.id.host_folder().is_some() && groups().iter().any(|group| group.folders.contains(key))
+        key.id.never_moves() && groups().iter().any(|group| group.folders.contains(key))
     }
 
     /// The row that a host folder had before its application was renamed. The files are still on that host.
@@ -107,10 +107,14 @@ impl MovedGroup {
         let VolumeKey { deployment, cluster, .. } = self.folders.first()?;
         let paths: BTreeSet<&str> =
             self.folders.iter().filter_map(|key| key.id.host_folder()).collect();
+        let claim = self.folders.iter().find_map(|key| key.id.claim());
+        let data = match claim.filter(|_| paths.is_empty()) {
+            Some((namespace, name)) => format!("volume claim {namespace}/{name}"),
+            None => format!("host path {}", Vec::from_iter(paths).join(", ")),
+        };
         Some(format!(
-            "its host path {} does not move; `muster volume accept-loss {deployment}/{cluster}` lets it go \
-             with its volumes, and leaves those files behind",
-            Vec::from_iter(paths).join(", ")
+            "its {data} does not move; `muster volume accept-loss {deployment}/{cluster}` lets it go \
+             with its volumes, and leaves those files behind"
         ))
     }
 }

@@ -104,8 +104,7 @@ impl State {
     pub fn is_given_up(&self, key: &VolumeKey, copy: &StoredVolume) -> bool {
         let host = || self.host(&key.tenant, &key.host);
         let session = || host().map(|row| row.contact.session());
-        let is_needed =
-            || key.id.host_folder().is_none() || self.reason_out_of_reach(key).is_some();
+        let is_needed = || !key.id.never_moves() || self.reason_out_of_reach(key).is_some();
         copy.given_up_in.is_some() && *copy.given_up_in == session() && is_needed()
             || *copy.is_fresh && host().is_some_and(in_contact)
     }
@@ -117,9 +116,12 @@ impl State {
             Some("not trusted")
         } else if !in_contact(row) {
             Some(row.absence())
-        } else if key.id.host_folder().is_some() {
+        } else if key.id.never_moves() {
             let is_left = self.sends_data(&key.tenant, &key.cluster, &key.host);
-            is_left.then_some("unable to send a host path")
+            is_left.then_some(match key.id.claim() {
+                Some(_) => "unable to send a volume claim",
+                None => "unable to send a host path",
+            })
         } else {
             let is_unable =
                 !row.can_move_data() && self.sends_data(&key.tenant, &key.cluster, &key.host);
@@ -158,7 +160,7 @@ impl State {
         let VolumeKey { tenant, deployment, cluster, host, .. } = key;
         let first = match self.host(tenant, host) {
             Some(row) if row.state == HostState::Untrusted => String::new(),
-            Some(row) if row.is_connected() && key.id.host_folder().is_some() => {
+            Some(row) if row.is_connected() && key.id.never_moves() => {
                 format!("let {host} run its jobs again, ")
             }
             Some(row) if row.is_connected() => format!("run `muster host upgrade {host}`, "),

@@ -275,9 +275,12 @@ impl State {
         if self.is_before(18) {
             return replay::v17::is_too_old_for(self, host, key, source);
         }
-        // An agent of 0.17 would leave the host folders out.
+        // An agent of 0.17 would leave the host folders and the claims out.
         let mut all = self.volumes_in(&key.tenant, &key.deployment, &key.cluster);
-        let has_folders = !*source.options.is_local && all.any(|(at, _)| self.is_saved_folder(at));
+        let has_folders = all.any(|(at, copy)| {
+            !*source.options.is_local && self.is_saved_folder(at)
+                || copy.claim.is_some_and(|facts| facts.obstacle.is_none())
+        });
         let row = self.host(&key.tenant, host);
         row.is_some_and(|row| *row.is_outdated || has_folders && row.agent_lacks(18))
     }
@@ -318,8 +321,10 @@ impl State {
             (spare.as_ref().unwrap_or(host), self.cluster_to_take_over(tenant, host));
         let (mut plan, mut unsaved, mut written) = (Vec::new(), Vec::new(), Vec::new());
         for (key, copy) in self.volumes_on(tenant, host) {
-            let is_restorable = cluster == Some(&key.cluster) && !self.is_unsaved_folder(key);
-            let source = self.source_of(key, copy).filter(|_| is_restorable);
+            let is_restorable = cluster == Some(&key.cluster) && !self.is_left_out(key);
+            // A claim may have got its obstacle after the last backup.
+            let is_claim = cluster == Some(&key.cluster) && copy.claim.is_some();
+            let source = self.source_of(key, copy).filter(|_| is_restorable || is_claim);
             let successor = self.written_since(key, copy, target);
             let fate = if copy.deleting || !self.has_latest_data(key, copy) {
                 VolumeFate::Dropped
@@ -346,7 +351,8 @@ impl State {
                 self.check_spare_is_empty(key, target)?;
                 VolumeFate::Lost
             } else {
-                unsaved.push(key);
+                let is_free = copy.claim.is_some_and(|facts| facts.is_foreign || !facts.has_data());
+                unsaved.extend((!is_free).then_some(key));
                 VolumeFate::Empty
             };
             plan.push(ReplacedVolume { key: key.clone(), fate, source });

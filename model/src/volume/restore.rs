@@ -299,7 +299,9 @@ impl State {
             let may_overlap = |job: &JobKey| {
                 !self.is_before(18) && copy.host != set.key.host && crate::is_placeable(self, job)
             };
-            !set.keeps_jobs_on(&copy.host) && !self.users_of_volume(copy).all(may_overlap)
+            // The agent scales a chart to zero itself.
+            let is_own_claim = copy.id.claim().is_some() && copy.host == set.key.host;
+            !set.keeps_jobs_on(&copy.host) && !is_own_claim && !self.users_of_volume(copy).all(may_overlap)
                 || self.task_with_volume(copy).is_some()
                 // An update has given it the folder during the download, and it is being stopped.
                 || copy.host == set.key.host

@@ -155,8 +155,13 @@ impl<'a> FleetView<'a> {
                 (_, false) => return None,
             };
         let volumes = self.state.volumes_of(self.tenant, Some(&row.meta.name));
-        let volumes = volumes.filter(|(at, _)| at.id.host_folder().is_none());
+        let volumes =
+            volumes.filter(|(at, _)| at.id.host_folder().is_none() && !self.state.is_left_out(at));
         let mut used = volumes.filter(|(at, _)| self.state.users_of_volume(at).next().is_some());
+        let unsaved = self.state.unsaved_claims(self.tenant, &row.meta.name);
+        if let Some(claim) = unsaved.first() {
+            return Some(format!("{setting} does not cover {} on {}", claim.data, claim.host));
+        }
         let (at, _) = used.find(|(at, _)| !self.makes_copies(&BackupKey::of(at)))?;
         Some(format!(
             "{setting} has no effect on {} without a backup policy, until its agent and all control nodes run 0.18",

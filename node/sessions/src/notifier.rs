@@ -26,7 +26,10 @@ pub(crate) async fn run(sessions: Sessions) {
     let ledger = sessions.context().ledger.clone();
     loop {
         let after = ledger.read(|state| state.globals.revision);
-        let mut restore = ledger.read(|state| *state.globals.unconfirmed_restore);
+        let globals = |state: &model::State| {
+            (*state.globals.unconfirmed_restore, state.globals.feature_level)
+        };
+        let mut known = ledger.read(globals);
         if let Ok(mut events) = ledger.watch(after) {
             // The sessions read the state, which includes changes before the watch began.
             sessions.wake_all();
@@ -36,9 +39,10 @@ pub(crate) async fn run(sessions: Sessions) {
                 let further = from_fn(|| events.try_next()?.ok());
                 let batch: Vec<_> = once(event).chain(further).take(EVENTS_MAX).collect();
                 sessions.notify(&batch);
-                // A confirmation changes no row, but agents keep old addresses until then.
-                let present = ledger.read(|state| *state.globals.unconfirmed_restore);
-                if std::mem::replace(&mut restore, present) != present {
+                // A confirmation changes no row, but agents keep old addresses until then. Nor does a new level, for
+                // which reports may be waiting.
+                let present = ledger.read(globals);
+                if std::mem::replace(&mut known, present) != present {
                     sessions.wake_all();
                 }
             }

@@ -265,7 +265,7 @@ fn frozen_clusters(state: &State, tenant: &Name, key: &Key, now: Timestamp) -> B
     }
 }
 
-/// The deployments whose data goes with a tenant. Control does not know the volume claims of a chart, so each may have some.
+/// The deployments whose data goes with a tenant. A chart may have claims that its agent has not reported.
 fn data_of(state: &State, tenant: &Name) -> Option<v1::DeployLoss> {
     state.tenants.get(tenant).filter(|row| row.meta.deletion.is_none())?;
     let volumes = state.volumes_of(tenant, None).filter(|(_, row)| !row.deleting);

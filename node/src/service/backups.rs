@@ -223,6 +223,9 @@ impl Backups {
             let message = match state.backup_policy_of(&tenant, &deployment) {
                 _ if !keys.is_empty() => return Ok(keys),
                 _ if records => format!("no backup of {deployment} is known{place}"),
+                Some(_) if let Some(claim) = state.unsaved_claims(&tenant, &deployment).first() => {
+                    format!("no backup can have {}", claim.data)
+                }
                 Some(_)
                     if place.is_empty()
                         && state.volumes_of(&tenant, Some(&deployment)).next().is_some() =>

@@ -218,8 +218,8 @@ fn volumes_left_on(state: &State, key: &JobKey) -> Vec<String> {
     };
     let hosts = state.volumes_of_job(key, &copy.scheduled.workload).into_iter().filter_map(|id| {
         let volume = VolumeKey::of(key, id, &copy.host);
-        // A host folder never moves, so it counts only without an operator's consent.
-        let is_missed = volume.id.host_folder().is_none() || state.open_loss(&volume).is_some();
+        // A host folder or a claim never moves, so it counts only without an operator's consent.
+        let is_missed = !volume.id.never_moves() || state.open_loss(&volume).is_some();
         let row = state.volumes.get(&volume).filter(|_| is_missed)?;
         state.data_left_on(&volume, row).map(Name::to_string)
     });

@@ -190,7 +190,8 @@ impl<'a> Losses<'a> {
     }
 
     fn is_deleted(&self, key: &VolumeKey) -> bool {
-        self.before.volumes.get(key).is_some_and(|copy| !copy.deleting)
+        let is_own = |copy: &&model::StoredVolume| copy.claim.is_none_or(|facts| !facts.is_foreign);
+        self.before.volumes.get(key).filter(is_own).is_some_and(|copy| !copy.deleting)
             && self.after.volumes.get(key).is_some_and(|copy| copy.deleting)
     }
 

@@ -145,6 +145,7 @@ impl Decision<'_> {
             }));
         }
         events.into_iter().for_each(|event| self.emit(event));
+        self.forget_claims_on(tenant, host);
     }
 
     /// Rejects every change of the distributions by others than admins, because hosts run their files as root.

@@ -29,10 +29,10 @@ impl Decision<'_> {
         }
     }
 
-    /// The consent to leave host folders behind ends when their host may keep its jobs again.
+    /// The consent to leave host folders and claims behind ends when their host may keep its jobs again.
     pub(in crate::decide) fn take_back_consent(&mut self, tenant: &Name, host: &Name) {
         let all = self.state.volumes_on(tenant, host).filter(|(key, copy)| {
-            key.id.host_folder().is_some()
+            key.id.never_moves()
                 && copy.given_up_in.is_some()
                 && self.state.reason_out_of_reach(key).is_none()
         });

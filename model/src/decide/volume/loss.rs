@@ -83,6 +83,10 @@ impl Decision<'_> {
         let found: Option<BTreeMap<&VolumeKey, &FoundCopy>> =
             found.map(|all| all.iter().map(|copy| (&copy.key, copy)).collect());
         for key in self.copies_in_doubt(host, CopyConflict::Unconfirmed) {
+            if self.state.is_unlisted_claim(&key) {
+                self.set_doubt(key, None);
+                continue;
+            }
             let Some(found) = &found else {
                 if self.runs_on(&key, running).is_some() {
                     self.set_doubt(key, None);
@@ -100,7 +104,10 @@ impl Decision<'_> {
                     copy.doubt.0 = None;
                     copy.loss.0.take_if(|_| was_lost);
                 }),
-                None => self.lose_copy(key),
+                None => {
+                    self.lose_copy(key.clone());
+                    self.withhold_chart(&key, running);
+                }
             }
         }
     }
@@ -150,7 +157,8 @@ impl Decision<'_> {
             return self.set_doubt(key, None);
         }
         let is_restoring = self.state.volumes.get(&key).is_some_and(|copy| copy.restore.is_some());
-        if is_restoring || self.state.is_live_copy(&key) && !key.id.is_replaced() {
+        let is_needed = !key.id.is_replaced() && !self.state.is_dispensable_claim(&key);
+        if is_restoring || self.state.is_live_copy(&key) && is_needed {
             self.note_lost(key.clone(), LossCause::Missing);
         } else {
             self.emit(Event::VolumeRemoved { key: key.clone() });
@@ -212,8 +220,11 @@ impl Decision<'_> {
         });
     }
 
-    /// Takes back the orders that would create a copy anew.
+    /// Takes back the orders that would create a copy anew. That of a chart stays, or its release would be uninstalled.
     pub(super) fn retire_users(&mut self, volume: &VolumeKey) {
+        if self.state.claim_facts(volume).is_some() {
+            return;
+        }
         let is_here = |copy: &&Placement| copy.host == volume.host && copy.scheduled.active;
         let mut all = Vec::new();
         for (key, job) in self.state.jobs_on(&volume.tenant, &volume.host) {
@@ -243,8 +254,8 @@ impl Decision<'_> {
         let is_unused = (self.state.volumes.get(&left))
             .is_some_and(|copy| *copy.awaits_first_use || self.state.is_given_up(&left, copy));
         self.end_loss(&left);
-        // The consent to leave a host folder is for whatever the next host has there.
-        let is_older = to.id.host_folder().is_none() && self.state.volumes.contains(to);
+        // The consent to leave a host folder or a claim is for whatever the next host has there.
+        let is_older = !to.id.never_moves() && self.state.volumes.contains(to);
         if is_unused && open.is_none() && !is_older {
             return None;
         }
@@ -289,6 +300,7 @@ impl Decision<'_> {
                 && self.state.is_live_copy(key)
                 && !key.id.is_replaced()
                 && !*copy.awaits_first_use
+                && !self.state.is_dispensable_claim(key)
                 && !self.state.is_given_up(key, copy);
             (key.clone(), is_wanted, copy.is_lost())
         });

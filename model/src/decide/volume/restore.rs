@@ -83,7 +83,13 @@ impl Decision<'_> {
     pub(super) fn store_restore(&mut self, volumes: &[VolumeKey], restore: Restore) {
         let restore = Arc::new(restore);
         for key in volumes {
-            self.store_volume(key.clone(), |copy| copy.restore.0 = Some(restore.clone()));
+            self.store_volume(key.clone(), |copy| {
+                copy.restore.0 = Some(restore.clone());
+                // The host may make the claim anew, which is then no sign that its data is back.
+                if copy.is_of_deleted_host(&key.host) {
+                    copy.loss.0.iter_mut().for_each(|loss| loss.cause = LossCause::Missing);
+                }
+            });
         }
     }
 
@@ -125,6 +131,7 @@ impl Decision<'_> {
             volumes.iter().try_for_each(|volume| self.check_not_restoring(volume))?;
         }
         let replaced = self.copies_to_replace(key)?;
+        self.check_claims_to_restore(host, &replaced)?;
         let source = self.choose_source(key, (id, options), &replaced)?;
         if !allow_newer {
             self.state.check_backup_version(key, (&source.version, options))?;
@@ -142,7 +149,9 @@ impl Decision<'_> {
             volumes.extend(earlier.filter(|id| !id.is_replaced()).map(|id| key.volume(id.clone())));
             volumes.dedup();
         }
-        volumes.retain(|volume| !self.state.is_unsaved_folder(volume));
+        let is_unbound =
+            |key: &VolumeKey| self.state.claim_facts(key).is_some_and(|facts| !facts.has_data());
+        volumes.retain(|volume| !self.state.is_left_out(volume) || is_unbound(volume));
         if volumes.is_empty() {
             let message = format!("deployment {deployment} has no volume on the cluster {cluster}");
             return no_backup("resource", message, "start it once, and then restore");

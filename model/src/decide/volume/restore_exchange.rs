@@ -37,13 +37,14 @@ impl Decision<'_> {
         }
     }
 
-    /// Whether a source of this time can lack a volume only because that did not exist. It may have been on another host.
+    /// Whether a source of this time can lack a volume only because that did not exist. It may have been on another host,
+    /// and a claim may only have been unknown.
     pub(super) fn may_set_aside(&self, volume: &VolumeKey, time: Timestamp) -> bool {
         let mut others = self.state.copies_of(volume.clone());
         let was_elsewhere = !self.state.is_per_host(volume)
             && others.any(|(at, copy)| at.host != volume.host && copy.created_at < time);
         self.has_agent_of_18(&BackupKey::of(volume))
-            && volume.id.host_folder().is_none()
+            && !volume.id.never_moves()
             && self.state.volumes.get(volume).is_some_and(|copy| copy.loss.is_none())
             && !was_elsewhere
     }
@@ -96,10 +97,10 @@ impl Decision<'_> {
         let fallback = self.state.fallback_on(key).filter(|_| !self.is_before(18));
         let fallback = fallback.filter(|own| !self.repairs_rollback(key, source, own));
         let Some(fallback) = fallback else { return Ok(false) };
+        // Only control can start the server of a dump alone. It never stops a chart.
         let mut jobs = self.state.jobs_of_deployment_cluster(tenant, deployment, cluster);
-        // A stop would uninstall a chart, and only control can start the server of a dump alone.
-        let has_chart = jobs.any(|(_, job)| job.workload.driver == DriverKind::Helm);
-        if !is_dump && !has_chart && self.has_agent_of_18(key) {
+        let has_only_charts = jobs.all(|(_, job)| job.workload.driver == DriverKind::Helm);
+        if (!is_dump || has_only_charts) && self.has_agent_of_18(key) {
             return Ok(true);
         }
         let row = self.state.deployment(tenant, deployment);

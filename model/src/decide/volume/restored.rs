@@ -36,6 +36,7 @@ impl Decision<'_> {
         let is_own = |copy: &&FoundCopy| (&copy.key.tenant, &copy.key.host) == (tenant, host);
         let copies: Vec<_> = copies.iter().filter(is_own).collect();
         self.note_missing((tenant, host), &copies, &running);
+        self.spare_found_claims(tenant, &copies);
         let mut room = HOST_VOLUMES_MAX.saturating_sub(self.state.volumes_on(tenant, host).count());
         let mut news = BTreeSet::new();
         for found in copies.iter().filter(|copy| copy.mark.revision > Revision(0)) {
@@ -99,10 +100,11 @@ impl Decision<'_> {
                 && self.runs_on(key, running).is_none()
                 && !was_coming(key)
                 && key.id.host_folder().is_none()
+                && !self.state.is_unlisted_claim(key)
         });
         let missing: Vec<VolumeKey> = missing.map(|(key, _)| key.clone()).collect();
         for key in missing {
-            if self.state.is_current_copy(&key) {
+            if self.state.is_current_copy(&key) && !self.state.is_dispensable_claim(&key) {
                 self.store_volume(key, |copy| copy.doubt.0 = Some(CopyConflict::Missing))
             } else {
                 self.emit(Event::VolumeRemoved { key })
@@ -295,13 +297,15 @@ impl Decision<'_> {
                 at.host == *host && *volume.doubt == Some(CopyConflict::OtherOwner)
             })
         } else {
-            doubt_about(state, key, workload).is_some()
+            // A doubt is no reason to uninstall a release.
+            let is_chart = workload.driver == crate::DriverKind::Helm && !self.is_before(18);
+            !is_chart && doubt_about(state, key, workload).is_some()
                 || bound_hosts(state, key, workload).iter().any(|bound| bound != host)
         };
         if is_wrong {
             let (key, why) = (key.clone(), RetireReason::Unfit);
             self.emit(Event::PlacementRetired { key, assignment, why });
-        } else if !runs {
+        } else if !runs && doubt_about(state, key, workload).is_none() {
             self.settle_volumes(key);
         }
     }

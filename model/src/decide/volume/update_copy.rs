@@ -127,6 +127,7 @@ impl Decision<'_> {
             self.data_replaced(&volume);
             if copy.is_some_and(|copy| !copy.volumes.contains(&volume.id))
                 && !volume.id.is_data_folder()
+                && volume.id.claim().is_none()
                 && self.has_agent_of_18(key)
                 && self
                     .state

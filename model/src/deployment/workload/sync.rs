@@ -58,6 +58,7 @@ pub(crate) fn step(state: &State, key: &JobKey) -> SyncStep {
         (Some(job), Some(workload)) if !job.active => {
             if hold::waits_for_task(state, key, job, &workload)
                 || standby::awaits_room(state, key, job, &workload)
+                || state.waits_for_claims(key, job, &workload)
             {
                 SyncStep::Nothing
             } else {

@@ -17,12 +17,15 @@ pub struct MovedGroup {
     pub jobs: Vec<(JobKey, Arc<Workload>)>,
     /// At least one, unless it has `folders`.
     pub volumes: Vec<VolumeId>,
-    /// The host folders that keep it from moving, until an operator gives them up.
+    /// The host folders and claims that keep it from moving, until an operator gives them up.
     pub folders: Vec<VolumeKey>,
 }
 
 pub(super) fn is_binding_folder(state: &State, key: &VolumeKey, copy: &StoredVolume) -> bool {
-    key.id.host_folder().is_some() && !*copy.awaits_first_use && !state.is_given_up(key, copy)
+    key.id.never_moves()
+        && !copy.is_unbound()
+        && !*copy.awaits_first_use
+        && !state.is_given_up(key, copy)
 }
 
 /// The host folders that bind these jobs to a host.
@@ -76,7 +79,7 @@ impl MovedGroup {
                 && workload.driver != DriverKind::Helm;
             volumes.extend(may_have_files.then(|| VolumeId::of_job(key, "")));
         }
-        volumes.retain(|id| id.host_folder().is_none());
+        volumes.retain(|id| !id.never_moves());
         let folders = folders_on(state, &jobs, from);
         (!volumes.is_empty() || !folders.is_empty()).then(|| Self {
             key: jobs[0].0.clone(),

@@ -14,12 +14,6 @@ fn has_named(application: &Application, id: &VolumeId) -> bool {
     matches!(id, VolumeId::Named(name) if names.any(|own| own == name))
 }
 
-fn owner(key: &VolumeKey) -> Option<JobKey> {
-    let VolumeKey { tenant, deployment, cluster, id, .. } = key.clone();
-    let VolumeId::OfJob { application, slot, .. } = id else { return None };
-    Some(JobKey { tenant, deployment, cluster, application, slot })
-}
-
 impl State {
     /// The applications of all stored versions of the package that a volume's deployment has.
     fn applications_ever<'a>(
@@ -37,7 +31,7 @@ impl State {
 
     /// The driver of the job that a data folder belongs to. It decides where a host keeps the folder.
     pub fn driver_of_folder(&self, key: &VolumeKey) -> Option<DriverKind> {
-        let job = owner(key).filter(|_| key.id.is_data_folder())?;
+        let job = key.job().filter(|_| key.id.is_data_folder())?;
         let row = self.deployment(&key.tenant, &key.deployment);
         let package = row.and_then(|row| self.package_of(&key.tenant, &row.spec));
         let present = package.into_iter().flat_map(|package| &package.applications);
@@ -51,7 +45,7 @@ impl State {
         // A copy that an agent has only found may be older than the data of the same name elsewhere.
         let is_newest = copy.used > Revision(0)
             || self.copies_of(key.clone()).count() == 1
-                && owner(key).is_none_or(|job| !self.jobs.contains(&job));
+                && key.job().is_none_or(|job| !self.jobs.contains(&job));
         self.is_current_copy(key)
             && is_newest
             && copy.doubt.is_none()
@@ -78,26 +72,26 @@ impl MovedGroup {
         };
         let (folders, volumes): (Vec<_>, Vec<_>) = (state.volumes_in(tenant, deployment, cluster))
             .filter(|(key, copy)| key.host == *from && state.is_stack_data(key, copy))
-            .partition(|(key, _)| key.id.host_folder().is_some());
+            .partition(|(key, _)| key.id.never_moves());
         for (key, copy) in volumes.into_iter().chain(folders) {
             if all.iter().any(|group| group.has(key) || group.folders.contains(key)) {
                 continue;
             }
             let nearest =
                 all.iter_mut().filter(is_own).min_by_key(|group| group.distance(state, key));
-            match (nearest, key.id.host_folder()) {
-                (Some(group), None) => {
+            match (nearest, key.id.never_moves()) {
+                (Some(group), false) => {
                     group.volumes.push(key.id.clone());
                     group.volumes.sort();
                 }
-                (None, None) => {
+                (None, false) => {
                     let (jobs, volumes, folders) = (Vec::new(), vec![key.id.clone()], Vec::new());
                     all.push(Self { key: stack.clone(), jobs, volumes, folders });
                 }
-                (Some(group), Some(_)) if is_binding_folder(state, key, copy) => {
+                (Some(group), true) if is_binding_folder(state, key, copy) => {
                     group.folders.push(key.clone());
                 }
-                (_, Some(_)) => {}
+                (_, true) => {}
             }
         }
     }
@@ -109,7 +103,7 @@ impl MovedGroup {
             has_named(application, &key.id)
                 && self.keys().any(|job| job.application == application.name)
         };
-        if state.users_of_volume(key).any(is_member) || owner(key).as_ref().is_some_and(is_member) {
+        if state.users_of_volume(key).any(is_member) || key.job().as_ref().is_some_and(is_member) {
             0
         } else if state.applications_ever(key).any(has_mounted) {
             1

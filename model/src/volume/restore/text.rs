@@ -1,7 +1,7 @@
 //! Describes a restore to people.
 
 use super::{RestoreSet, RestoreStep};
-use crate::{BackupKey, Host, State};
+use crate::{BackupKey, DriverKind, Host, State};
 
 impl State {
     /// The state of a restore in one line.
@@ -28,6 +28,10 @@ impl State {
             "waits for an upgrade of the agent"
         } else if row.is_some_and(|row| self.awaited_config(tenant, row).is_some()) {
             "waits for the host's configurations"
+        } else if set.volumes.iter().any(|key| key.id.claim().is_some())
+            && row.is_some_and(|row| !row.drivers.contains(&DriverKind::Helm))
+        {
+            "waits for Kubernetes on the host"
         } else if set.restore.source.options.kept.is_none()
             && (self.is_before(18) || !*set.restore.source.options.is_local)
             && self.backup_target(tenant, set.key.clone()).is_none()

@@ -77,6 +77,9 @@ fn text(item: &LostData, fate: DataFate, is_placed: bool) -> String {
 fn own_name(key: &VolumeKey) -> String {
     match &key.id {
         VolumeId::Named(name) => name.to_string(),
+        VolumeId::OfJob { path, .. } if key.id.claim().is_some() => {
+            path.trim_start_matches('/').to_owned()
+        }
         VolumeId::OfJob { path, .. } => key.id.host_folder().unwrap_or(path).to_owned(),
     }
 }

@@ -9,7 +9,8 @@ use crate::{
 };
 use api::{convert::backup::failure_to_proto, v1::Health};
 use model::{
-    BackupCause, BackupPolicy, BackupTarget, Contact, Deployment, Host, Meta, Rejection, Timestamp,
+    BackupCause, BackupPolicy, BackupTarget, ClaimObstacle, Contact, Deployment, Host, Meta,
+    Rejection, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,6 +68,21 @@ fn trouble(verdict: Verdict, host: &Host) -> Option<Trouble> {
     }
 }
 
+/// The end of a problem's id for claims with this obstacle, and the remedy. Without one their agent reports no claims.
+fn gap_of(obstacle: Option<ClaimObstacle>) -> (&'static str, &'static str) {
+    let Some(obstacle) = obstacle else {
+        return ("unreported", "upgrade its agent and all control nodes to 0.18");
+    };
+    let key = match obstacle {
+        ClaimObstacle::Unbound => "unbound",
+        ClaimObstacle::SeveralNodes => "several-nodes",
+        ClaimObstacle::NotAFolder => "not-a-folder",
+        ClaimObstacle::NoAccess => "no-access",
+        ClaimObstacle::OfOperator => "of-operator",
+    };
+    (key, obstacle.remedy())
+}
+
 impl<'a> FleetView<'a> {
     pub(super) fn of_backups(self, only: Option<&'a Deployment>) -> Vec<ProblemGroup<'a>> {
         let (mut all, mut judge) = (Vec::new(), BackupJudge::new(self));
@@ -76,6 +92,7 @@ impl<'a> FleetView<'a> {
         };
         for (meta, policy) in self.state.backup_policies(self.tenant) {
             all.extend(self.of_backup_targets(&mut judge, meta, policy, only));
+            all.extend(self.of_unsaved_claims(meta, policy, only));
             let text = self.state.backup_policy_problem(self.tenant, policy);
             all.extend(text.filter(|_| only.is_none()).map(|text| ProblemGroup {
                 title: format!("The backup policy {} needs attention", meta.name),
@@ -90,6 +107,48 @@ impl<'a> FleetView<'a> {
             all.extend(only.is_none().then(|| self.of_shared_login(meta, policy)).flatten());
         }
         all
+    }
+
+    /// The claims that a policy cannot save, by cause. An operator may have backups of its own.
+    fn of_unsaved_claims(
+        self,
+        meta: &'a Meta,
+        policy: &'a BackupPolicy,
+        only: Option<&'a Deployment>,
+    ) -> Vec<ProblemGroup<'a>> {
+        let mut groups = BTreeMap::new();
+        for name in policy.deployments.keys() {
+            if only.is_some_and(|row| row.meta.name != *name) {
+                continue;
+            }
+            for claim in self.state.unsaved_claims(self.tenant, name) {
+                let Some(host) = self.state.host(self.tenant, claim.host) else { continue };
+                let (key, remedy) = gap_of(claim.data.obstacle);
+                let id = format!("backuppolicies/{}/claims-{key}", meta.name);
+                let (found, hosts) = groups.entry(id.clone()).or_insert_with(|| {
+                    let found = ProblemGroup::new(id, Health::Idle, meta.updated_at);
+                    (ProblemGroup { is_dated: false, ..found }, BTreeSet::new())
+                });
+                if !found.takes(self, ListItem::Host(host)) {
+                    continue;
+                }
+                if hosts.insert(&host.meta.name) {
+                    found.add(self, ListItem::Host(host), meta.updated_at);
+                }
+                if found.text.is_empty() {
+                    let is_covered = claim.data.obstacle == Some(ClaimObstacle::OfOperator);
+                    found.text =
+                        format!("No backup has {} on {}; {remedy}.", claim.data, claim.host);
+                    found.health = if is_covered { Health::Idle } else { Health::Degraded };
+                }
+            }
+        }
+        let titled = groups.into_values().filter(|(_, hosts)| !hosts.is_empty());
+        let titled = titled.map(|(found, _)| {
+            let title = format!("Volume claims on {} are not backed up", found.places());
+            ProblemGroup { title, ..found }
+        });
+        titled.collect()
     }
 
     fn of_shared_login(self, meta: &Meta, policy: &BackupPolicy) -> Option<ProblemGroup<'a>> {

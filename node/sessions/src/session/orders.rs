@@ -50,6 +50,9 @@ struct DueOrders {
 impl Session {
     /// Sends all orders (`full`), or only those that changed since the last message.
     pub(super) async fn send_orders(&mut self, full: bool) -> Result<(), AgentGone> {
+        if self.sessions.context().ledger.read(|state| self.volumes.compare_claims(state)) {
+            self.propose_next();
+        }
         let (tenant, host) = &self.host;
         // The orders of a backup would start jobs on old data, and stop those that have the newest.
         let may_wait = (full || self.awaits_data) && self.began_at.elapsed() < NEIGHBOURS_WAIT;

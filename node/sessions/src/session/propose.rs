@@ -40,7 +40,7 @@ impl Session {
         let (sessions, host) = (self.sessions.clone(), self.host.clone());
         // Volumes come first: a stopped job must not get another host before its data is known.
         if !self.volumes.is_empty() {
-            let volumes = std::mem::take(&mut self.volumes);
+            let volumes = self.volumes.take();
             self.proposing.spawn(async move {
                 let taken = volumes.propose(&sessions, &host).await;
                 taken.map(control_message::Message::MissingTaken)

@@ -5,7 +5,8 @@ use crate::Sessions;
 use api::v1;
 use consensus::Ledger;
 use model::{
-    Caller, Command, CopyConflict, DataReport, Revision, State, VolumeCommand, VolumeKey,
+    Caller, ClaimFacts, Command, CopyConflict, DataReport, Revision, State, VolumeCommand,
+    VolumeKey,
     limits::{CHANGED_FILES_MAX, HOST_VOLUMES_MAX, PATH_MAX_BYTES},
 };
 use node_core::rows::HostKey;
@@ -22,6 +23,11 @@ pub(super) struct ReportedVolumes {
     missing: BTreeSet<VolumeKey>,
     all: Option<DataReport>,
     changed_files: Option<BTreeMap<VolumeKey, Vec<String>>>,
+    /// All claims that the agent has. They stay, because control may take them only later, as after an accepted loss.
+    claims: BTreeMap<VolumeKey, ClaimFacts>,
+    released: BTreeSet<VolumeKey>,
+    /// Whether the state may lack some of `claims`.
+    has_claim_news: bool,
 }
 
 /// The name of a folder does not tell `+` from `/`.
@@ -36,6 +42,21 @@ impl ReportedVolumes {
             && self.missing.is_empty()
             && self.all.is_none()
             && self.changed_files.is_none()
+            && self.released.is_empty()
+            && !self.has_claim_news
+    }
+
+    /// Takes the reports to propose them.
+    pub(super) fn take(&mut self) -> Self {
+        let claims = self.claims.clone();
+        std::mem::replace(self, Self { claims, ..Self::default() })
+    }
+
+    /// Compares the agent's claims with the state. Returns whether they have to be proposed.
+    pub(super) fn compare_claims(&mut self, state: &State) -> bool {
+        self.has_claim_news |=
+            self.claims.iter().any(|(key, facts)| state.is_news_of_claim(key, *facts));
+        self.has_claim_news
     }
 
     pub(super) fn add_all(&mut self, (tenant, host): &HostKey, mut report: v1::DataReport) {
@@ -54,6 +75,19 @@ impl ReportedVolumes {
         }
         self.found.extend(report.found.iter().filter_map(key).take(room(&self.found)));
         self.missing.extend(report.missing.iter().filter_map(key).take(room(&self.missing)));
+        self.released.extend(report.released.iter().filter_map(key).take(room(&self.released)));
+        let gone = report.deleted.iter().chain(&report.missing).chain(&report.released);
+        for claim in gone.filter_map(key) {
+            self.claims.remove(&claim);
+        }
+        for claim in &report.claims {
+            let Some(volume) = key(&claim.volume) else { continue };
+            if self.claims.len() < HOST_VOLUMES_MAX || self.claims.contains_key(&volume) {
+                self.released.remove(&volume);
+                self.claims.insert(volume, api::convert::volume::claim_from_proto(claim));
+                self.has_claim_news = true;
+            }
+        }
         if report.lists_changed_files {
             let all = report.changed_files.iter().filter_map(|files| {
                 let paths = files.paths.iter().filter(|path| path.len() <= PATH_MAX_BYTES);
@@ -71,11 +105,16 @@ impl ReportedVolumes {
     ) -> Option<v1::MissingTaken> {
         let missing = std::mem::take(&mut self.missing);
         let changed_files = self.changed_files.take();
+        let (claims, released) =
+            (std::mem::take(&mut self.claims), std::mem::take(&mut self.released));
+        self.has_claim_news = false;
         self.propose_present(sessions, host).await;
         if let Some(all) = changed_files {
             propose_changed_files(sessions, host, all).await;
         }
         propose_missing(sessions, host, &missing).await;
+        // After the losses, because a claim may be the successor of a missing one.
+        propose_claims(sessions, host, claims, released).await;
         let names: Vec<String> = missing.iter().map(ToString::to_string).collect();
         (!names.is_empty()).then_some(v1::MissingTaken { names })
     }
@@ -139,6 +178,29 @@ async fn propose_changed_files(
         reports.collect()
     });
     for report in reports {
+        let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
+        drop(persist(sessions, caller, Command::Volume(Box::new(report))).await);
+    }
+}
+
+/// Proposes the claims for which the state has other facts, and the released ones that it still has.
+async fn propose_claims(
+    sessions: &Sessions,
+    (tenant, host): &HostKey,
+    mut claims: BTreeMap<VolumeKey, ClaimFacts>,
+    mut released: BTreeSet<VolumeKey>,
+) {
+    sessions.context().ledger.read(|state| {
+        claims.retain(|key, facts| state.is_news_of_claim(key, *facts));
+        released.retain(|key| state.may_release_claim(key));
+    });
+    while !claims.is_empty() || !released.is_empty() {
+        let report = VolumeCommand::ReportClaims {
+            tenant: tenant.clone(),
+            host: host.clone(),
+            claims: std::iter::from_fn(|| claims.pop_first()).take(VOLUMES_AT_ONCE).collect(),
+            released: std::iter::from_fn(|| released.pop_first()).take(VOLUMES_AT_ONCE).collect(),
+        };
         let caller = Caller::Agent { tenant: tenant.clone(), host: host.clone() };
         drop(persist(sessions, caller, Command::Volume(Box::new(report))).await);
     }

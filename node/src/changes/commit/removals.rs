@@ -180,7 +180,7 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Whether a loss puts data out of use, or cuts a run short. Control does not know the volume claims of a chart, so each may have some.
+    /// Whether a loss puts data out of use, or cuts a run short. A chart may have claims that its agent has not reported.
     fn is_of_data(self, thing: &Thing, loss: Loss, clusters: &BTreeSet<Name>) -> bool {
         match thing {
             Thing::Volume { .. } | Thing::Database { .. } => true,

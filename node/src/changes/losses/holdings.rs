@@ -201,7 +201,7 @@ impl<'a> Fleet<'a> {
                 slot: Slot::Partition(0),
             };
             let volumes = state.volumes_of_job(&job, workload).into_iter();
-            for id in volumes.filter(|id| !id.is_data_folder()) {
+            for id in volumes.filter(|id| !id.is_data_folder() && id.claim().is_none()) {
                 let volume = Thing::Volume { owner: deployment.clone(), id };
                 found.entry(volume).or_default().applications.push(name);
             }

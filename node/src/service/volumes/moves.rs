@@ -20,7 +20,7 @@ fn volumes_to_drain(state: &State, (tenant, host): (&Name, &Name)) -> [Vec<Strin
     let groups = MovedGroup::all_on(state, tenant, host);
     let is_current = |key: &&VolumeKey| {
         !key.id.is_replaced()
-            && key.id.host_folder().is_none()
+            && !key.id.never_moves()
             && state.current_copy((*key).clone()).is_some_and(|(at, _)| at == *key)
     };
     let all = state.volumes_on(tenant, host).map(|(key, _)| key).filter(is_current);

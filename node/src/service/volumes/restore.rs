@@ -179,19 +179,19 @@ impl ResourceApi {
     }
 }
 
-/// Warns that the data of a host's charts is in no backup.
+/// Warns that the data of a host's charts is in no backup, if its agent has reported no claims.
 fn claims_of_charts(
     state: &State,
     resource: &str,
     (tenant, host): (&model::Name, &model::Name),
 ) -> Option<v1::Warning> {
-    let mut jobs = state.jobs_on(tenant, host);
+    let mut jobs = state.jobs_on(tenant, host).take_while(|_| !state.reports_claims(tenant, host));
     let (key, _) = jobs.find(|(_, job)| job.workload.driver == model::DriverKind::Helm)?;
     Some(v1::Warning {
         resource: resource.to_owned(),
         code: "CLAIMS_NOT_RESTORED".to_owned(),
         message: format!(
-            "muster neither backs up nor restores the volume claims of charts, such as {}: on a new Kubernetes cluster they start empty",
+            "before 0.18 no backup has the volume claims of charts, such as {}: on a new Kubernetes cluster they start empty",
             key.deployment
         ),
     })

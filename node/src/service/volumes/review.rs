@@ -52,6 +52,10 @@ fn unused(state: &State, key: &VolumeKey, row: &v1::StoredVolume) -> Option<Find
         format!(
             "`muster volume delete {key} --host {host} -t {tenant}` takes it off this list; its files stay in {path}, where other applications may use them"
         )
+    } else if row.is_foreign {
+        format!(
+            "`muster volume delete {key} --host {host} -t {tenant}` takes it off this list; the claim stays in Kubernetes"
+        )
     } else {
         format!("if you no longer need it: `muster volume delete {key} --host {host} -t {tenant}`")
     };
@@ -67,8 +71,8 @@ fn review(state: &State, tenant: &Name) -> (Vec<Finding>, (Vec<Finding>, Vec<v1:
             state.backups.get(&BackupKey::of(key)).and_then(|record| record.newest.as_ref());
         let is_saved = newest.is_some_and(|backup| backup.has(&key.id))
             && state.backup_policy_of(tenant, &key.deployment).is_some();
-        // `unprotected_on` has the host folders that no policy saves.
-        let is_elsewhere = state.is_unsaved_folder(key);
+        // `unprotected_on` has the host folders that no policy saves, and the claims that none can.
+        let is_elsewhere = state.is_left_out(key);
         if let Some(found) = unused(state, key, &row) {
             left.push((found, row));
         } else if !is_saved
@@ -93,9 +97,10 @@ fn review(state: &State, tenant: &Name) -> (Vec<Finding>, (Vec<Finding>, Vec<v1:
     let others: BTreeSet<_> =
         hosts.flat_map(|(_, host)| state.unprotected_on(tenant, &host.meta.name)).collect();
     let others = others.iter().map(|data| {
+        let usual = "let a BackupPolicy save host folders, and upgrade the agents of charts";
         finding(
             format!("no backup has {data}"),
-            "let a BackupPolicy save host folders, and save other data yourself",
+            data.obstacle.map_or(usual, model::ClaimObstacle::remedy),
         )
     });
     (of_volumes.chain(others).collect(), left.into_iter().unzip())
