@@ -109,9 +109,13 @@ impl VolumeStore {
     /// any other claim for lost.
     pub(super) fn existing_claims(&self, tenant: &Name) -> io::Result<Vec<VolumeKey>> {
         let Some(claims) = self.claims.get() else { return Ok(Vec::new()) };
+        let lists = [register::path(&self.root), super::register::path(&self.root)];
         let existing = match last_answer(claims.as_ref()) {
             Ok(existing) => existing,
-            Err(_) if register::path(&self.root).exists() => return self.registered_claims(tenant),
+            // The agent has kept its folder, so it knows which claims it has had.
+            Err(_) if lists.iter().any(|list| list.exists()) => {
+                return self.registered_claims(tenant);
+            }
             Err(error) => return Err(error),
         };
         let mut keys = Vec::new();

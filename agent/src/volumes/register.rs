@@ -38,7 +38,7 @@ pub struct Scan {
     pub released: BTreeSet<String>,
 }
 
-fn path(root: &Path) -> PathBuf {
+pub(super) fn path(root: &Path) -> PathBuf {
     root.join("volumes.json")
 }
 
