@@ -256,11 +256,13 @@ impl<'a> ListItem<'a> {
                 let restore = volume.restore.as_ref().map(|own| own.text.clone());
                 let copies = (!volume.update_copies.is_empty())
                     .then(|| "has a copy from before an update".to_owned());
+                let unsaved =
+                    volume.backup_obstacle.as_ref().map(|why| format!("no backup, because {why}"));
                 let detail =
                     restore.or(volume.loss.clone()).or(volume.doubt.clone()).or(left).or(users);
                 (
                     volume.state().as_str_name().trim_start_matches("VOLUME_STATE_").to_owned(),
-                    Vec::from_iter(detail.into_iter().chain(copies)).join("; "),
+                    Vec::from_iter(detail.into_iter().chain(copies).chain(unsaved)).join("; "),
                 )
             }
         };
