@@ -247,22 +247,9 @@ impl<'a> ListItem<'a> {
             }
             Self::Volume(key, copy) => {
                 let volume = convert::volume::to_proto(view.state, key, copy);
-                let users = (!volume.used_by.is_empty())
-                    .then(|| format!("used by {}", counted(volume.used_by.len(), "job")));
-                let left = volume
-                    .data_left_on
-                    .as_ref()
-                    .map(|host| format!("its earlier data is on {host}"));
-                let restore = volume.restore.as_ref().map(|own| own.text.clone());
-                let copies = (!volume.update_copies.is_empty())
-                    .then(|| "has a copy from before an update".to_owned());
-                let unsaved =
-                    volume.backup_obstacle.as_ref().map(|why| format!("no backup, because {why}"));
-                let detail =
-                    restore.or(volume.loss.clone()).or(volume.doubt.clone()).or(left).or(users);
                 (
                     volume.state().as_str_name().trim_start_matches("VOLUME_STATE_").to_owned(),
-                    Vec::from_iter(detail.into_iter().chain(copies).chain(unsaved)).join("; "),
+                    volume_detail(&volume),
                 )
             }
         };
@@ -277,6 +264,18 @@ pub(crate) fn job_phase(key: &JobKey, job: &Job) -> &'static str {
 }
 
 /// The status of a deployment does not know of failures between which its jobs run.
+fn volume_detail(volume: &v1::StoredVolume) -> String {
+    let users = (!volume.used_by.is_empty())
+        .then(|| format!("used by {}", counted(volume.used_by.len(), "job")));
+    let left = volume.data_left_on.as_ref().map(|host| format!("its earlier data is on {host}"));
+    let restore = volume.restore.as_ref().map(|own| own.text.clone());
+    let copies =
+        (!volume.update_copies.is_empty()).then(|| "has a copy from before an update".to_owned());
+    let unsaved = volume.backup_obstacle.as_ref().map(|why| format!("no backup, because {why}"));
+    let detail = restore.or(volume.loss.clone()).or(volume.doubt.clone()).or(left).or(users);
+    Vec::from_iter(detail.into_iter().chain(copies).chain(unsaved)).join("; ")
+}
+
 fn deployment_detail(view: FleetView<'_>, row: &Deployment) -> String {
     let mut jobs = view.state.recurring_jobs(view.tenant, &row.meta.name, None, view.now);
     match jobs.find_map(|(key, job)| view.cause(key, job)) {
