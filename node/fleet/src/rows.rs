@@ -263,7 +263,6 @@ pub(crate) fn job_phase(key: &JobKey, job: &Job) -> &'static str {
         .trim_start_matches("JOB_PHASE_")
 }
 
-/// The status of a deployment does not know of failures between which its jobs run.
 fn volume_detail(volume: &v1::StoredVolume) -> String {
     let users = (!volume.used_by.is_empty())
         .then(|| format!("used by {}", counted(volume.used_by.len(), "job")));
@@ -276,6 +275,7 @@ fn volume_detail(volume: &v1::StoredVolume) -> String {
     Vec::from_iter(detail.into_iter().chain(copies).chain(unsaved)).join("; ")
 }
 
+/// The status of a deployment does not know of failures between which its jobs run.
 fn deployment_detail(view: FleetView<'_>, row: &Deployment) -> String {
     let mut jobs = view.state.recurring_jobs(view.tenant, &row.meta.name, None, view.now);
     match jobs.find_map(|(key, job)| view.cause(key, job)) {
