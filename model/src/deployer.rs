@@ -217,7 +217,8 @@ impl<'a> Deployer<'a> {
                 let is_own = ["compose", "files"]
                     .into_iter()
                     .any(|purpose| owner_of(own, purpose).is_some_and(is_owner));
-                other(is_own || is_kept(&own.meta))
+                other(is_own || is_kept(&own.meta))?;
+                self.check_passwords(own, sides[1])
             }
             Row::Binding(_)
             | Row::Token(_)

@@ -3,8 +3,8 @@
 //! Templates and values can create any object in Kubernetes. So can a value that is removed, or one whose text
 //! continues the YAML of a template.
 
-use super::Deployer;
-use crate::{Digest, Value, Workload, without_tag};
+use super::{CheckResult, Deployer, owner_of, require};
+use crate::{Digest, DriverKind, Object, ObjectSpec, Row, Value, Workload, without_tag};
 use serde_json::Value as Json;
 
 /// The paths that a deployer may add. Another one could switch a setting on by making it an object.
@@ -45,6 +45,24 @@ fn keeps_path(path: &str, value: &mut String) -> bool {
 }
 
 impl Deployer<'_> {
+    /// Rejects another text for a password of a chart. It is a value, although the workload only names its key.
+    pub(super) fn check_passwords(&self, before: &Object, after: Option<&Row>) -> CheckResult {
+        let Some(Row::Object(after)) = after else { return Ok(()) };
+        let (ObjectSpec::Secret(was), ObjectSpec::Secret(is), Some(owner)) =
+            (&before.spec, &after.spec, owner_of(before, "compose"))
+        else {
+            return Ok(());
+        };
+        let is_changed =
+            was.values.iter().any(|(key, old)| is.values.get(key).is_some_and(|new| new != old));
+        let has_chart = self
+            .deployments(true)
+            .filter(|row| [row.meta.name.as_str(), row.spec.package.as_str()].contains(&owner))
+            .filter_map(|row| self.state.package_of(self.tenant, &row.spec))
+            .any(|package| package.applications.iter().any(|own| own.driver == DriverKind::Helm));
+        require(!(is_changed && has_chart), "settings.set", "change a password of a chart")
+    }
+
     /// Whether a carried image comes from the repository of its name. A mirror serves it to all pods of the site.
     pub(super) fn is_named_truly(&self, name: &str, digest: Digest) -> bool {
         let Some(image) = self.state.images.get(&(self.tenant.clone(), digest)) else {
