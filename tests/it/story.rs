@@ -5,6 +5,7 @@ mod browser;
 mod catalog;
 mod changes;
 mod charts;
+mod claims;
 mod compose;
 mod console;
 mod containers;

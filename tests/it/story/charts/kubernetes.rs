@@ -37,6 +37,21 @@ impl Kubernetes {
         all
     }
 
+    /// Starts a cluster whose node has this name.
+    pub(in crate::story) fn named(root: &Path, node: &str) -> Self {
+        let cluster = Self { folder: root.join(node) };
+        fs::create_dir(&cluster.folder).unwrap();
+        fs::write(cluster.folder.join("name"), node).unwrap();
+        assert!(tool("up", &cluster.folder, &[]), "the Kubernetes cluster did not start");
+        cluster
+    }
+
+    /// Stops the node, and deletes its disk.
+    pub(in crate::story) fn destroy(&self) {
+        assert!(tool("down", &self.folder, &[]));
+        fs::remove_dir_all(&self.folder).unwrap();
+    }
+
     /// The cluster that another program will start in this folder.
     pub(in crate::story) fn at(folder: PathBuf) -> Self {
         Self { folder }
