@@ -80,8 +80,9 @@ export const chartFields = (form) =>
  * The parts of a request, and of its command, for the values that differ from `before`.
  * @param {ChartForm} values
  * @param {ChartForm} before
+ * @param {boolean} merges Whether the request adds to the earlier values, which the form has to replace.
  */
-export function chartChange(values, before) {
+export function chartChange(values, before, merges) {
   const rows = values.chartSet.filter(({ path, text }) => path || text);
   const hasSet = !isEqual(rows, before.chartSet);
   const hasValues = values.chartValues !== before.chartValues;
@@ -98,7 +99,7 @@ export function chartChange(values, before) {
   const set = Object.fromEntries(all.flatMap(([path, { json, text }]) => (json === undefined ? [[path, text]] : [])));
   return {
     settings: hasSet || hasValues ? { values: file, set, chart: { set: typed } } : undefined,
-    unset: [...(hasValues && !file.length ? ["values"] : []), ...(hasSet && !rows.length ? ["set"] : [])],
+    unset: [...(hasValues && (merges || !file.length) ? ["values"] : []), ...(hasSet && (merges || !rows.length) ? ["set"] : [])],
     flags: [
       file.length > 0 && "--values=values.yaml",
       ...all.map(([path, { json, text }]) => (json === undefined ? `--set=${path}=${text.replace(/[\\,{]/g, "\\$&")}` : `--set-json=${path}=${json}`)),

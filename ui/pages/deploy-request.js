@@ -228,7 +228,7 @@ export async function changeOf(form, revision) {
   const settings = settingsChange(values, before);
   // Ports and volumes belong to the package, which the node generates anew from the same image.
   const image = values.image || (settings.fields.settings && onlyApplication(entry)?.artifacts.main) || "";
-  const chart = chartChange(values, before);
+  const chart = chartChange(values, before, !image);
   const keepsVersion = !image && Boolean(chart.settings) && hasSettings(form);
   if (!values.image && (image || keepsVersion) && values.version !== existing?.spec.version) {
     throw invalid("a version has its own ports, volumes and values", "apply the other version first, and change them afterwards");

@@ -49,7 +49,7 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
     muster deploy --name shop --keep-version --env LEVEL=debug      only change settings\n\
     \n\
     In an existing deployment, only the image and the given settings change.\n\
-    --port, --volume, --device, --values and --set replace the previous list.\n\
+    --port, --volume and --device replace the previous list. So do --values and --set, if WHAT is a chart.\n\
     An update goes to one cluster first, and by itself to the others. See docs/rollouts.md.")]
 pub struct Arguments {
     // First, because each later field takes its argument out of the matches.

@@ -80,6 +80,13 @@ impl Given {
             .collect()
     }
 
+    /// The values of a chart that requests gave.
+    pub(super) fn values_of(&self, application: &v1::Application) -> v1::ApplicationSettings {
+        let set = self.set.iter().map(|(name, text)| (name.replace("__", "."), text.clone()));
+        let (values, chart) = (self.values.clone(), Some(self.typed.within(application)));
+        v1::ApplicationSettings { values, set: set.collect(), chart, ..Default::default() }
+    }
+
     /// Sorts the lists whose order has no meaning.
     pub(super) fn sort(&mut self) {
         self.ports.sort();
@@ -199,7 +206,7 @@ pub(super) fn set(
             settings.ports.iter().map(|(name, number)| port_flag(name, *number)).collect();
     }
     let typed = settings.chart.clone().unwrap_or_default();
-    if !settings.set.is_empty() || !typed.set.is_empty() {
+    if chart::has_set(settings) {
         // In the environment `__` stands for the dot.
         let values =
             settings.set.iter().map(|(path, value)| (path.replace('.', "__"), value.clone()));
@@ -276,13 +283,13 @@ pub(super) fn follow_values(
     settings: &v1::ApplicationSettings,
 ) -> Vec<String> {
     let mut hiding = Vec::new();
-    let has_set = !settings.set.is_empty()
-        || settings.chart.as_ref().is_some_and(|chart| !chart.set.is_empty());
-    if has_set || !chart::has_values(settings) {
+    let mut paths = given.paths();
+    paths.retain(|path| !chart::sets(settings, path));
+    if paths.is_empty() || !chart::has_values(settings) {
         return hiding;
     }
     let Some((was, is)) = chart::both_documents(old, application) else {
-        return Vec::from_iter(given.paths());
+        return Vec::from_iter(paths);
     };
     let mut stays = |path: &str, text: &str| {
         let (before, after) = (chart::value_at(&was, path), chart::value_at(&is, path));
@@ -295,10 +302,11 @@ pub(super) fn follow_values(
         before == after
     };
     let mut plain = given.set.clone();
-    plain.retain(|(name, text)| stays(&name.replace("__", "."), text));
-    let chart = application.process.as_ref().and_then(|process| process.chart.as_ref());
-    let mut typed = chart.map(|chart| chart.set.clone()).unwrap_or_default();
-    typed.retain(|path, text| given.typed.set.contains_key(path) && stays(path, text));
+    plain.retain(|(name, text)| {
+        chart::sets(settings, name) || stays(&name.replace("__", "."), text)
+    });
+    let mut typed = given.typed.within(application).set;
+    typed.retain(|path, text| chart::sets(settings, path) || stays(path, text));
     replace_set(application, given, plain, &typed);
     hiding
 }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::chart;
 use api::v1;
-use model::{FLAG_KEY, PathStep, Rejection, value_path, without_tag};
+use model::{FLAG_KEY, PathStep, Rejection, merge_values, value_path, without_tag};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -34,20 +34,31 @@ pub(super) struct GivenValues {
     pub(super) set: BTreeMap<String, Option<String>>,
 }
 
+fn hash(text: &str) -> String {
+    format!("{:.16}", hex::encode(Sha256::digest(text)))
+}
+
 impl GivenValues {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
+    /// The values of an application that requests gave.
+    pub(super) fn within(&self, application: &v1::Application) -> v1::Chart {
+        let v1::Chart { mut values, mut set, .. } = of(application);
+        values.retain(|text| self.values.contains(&hash(text)));
+        set.retain(|path, _| self.set.contains_key(path));
+        v1::Chart { values, set, ..Default::default() }
+    }
+
     /// Replaces the objects of values of earlier requests. Those of a manifest stay.
     pub(super) fn replace_values(&mut self, process: &mut v1::Process, values: &[String]) {
-        let hash = |text: &String| format!("{:.16}", hex::encode(Sha256::digest(text)));
         let own = &mut process.chart.get_or_insert_default().values;
         for earlier in &self.values {
             own.iter().rposition(|text| hash(text) == *earlier).map(|at| own.remove(at));
         }
         own.extend_from_slice(values);
-        self.values = values.iter().map(hash).collect();
+        self.values = values.iter().map(|text| hash(text)).collect();
     }
 
     /// Replaces the single values of earlier requests. Those of a manifest return.
@@ -84,6 +95,62 @@ pub(super) fn variable(path: &str) -> Option<String> {
 pub(super) fn has_values(settings: &v1::ApplicationSettings) -> bool {
     !settings.values.is_empty()
         || settings.chart.as_ref().is_some_and(|chart| !chart.values.is_empty())
+}
+
+/// Whether a request has a single value.
+pub(super) fn has_set(settings: &v1::ApplicationSettings) -> bool {
+    !settings.set.is_empty() || settings.chart.as_ref().is_some_and(|chart| !chart.set.is_empty())
+}
+
+/// Whether a request has a single value at a path, or one that contains it.
+pub(super) fn sets(settings: &v1::ApplicationSettings, path: &str) -> bool {
+    let (path, typed) = (path.replace("__", "."), settings.chart.iter().flat_map(|own| &own.set));
+    settings.set.iter().chain(typed).any(|(given, _)| {
+        let rest = path.strip_prefix(given.replace("__", ".").as_str());
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+    })
+}
+
+/// Whether a request removes a field.
+pub(super) fn unsets(request: &v1::DeployRequest, name: &str) -> bool {
+    request.unset.iter().any(|field| field == name)
+}
+
+/// The settings of a request, with the `earlier` values before its own, as by `helm upgrade --reuse-values`.
+pub(super) fn merged(
+    request: &v1::DeployRequest,
+    mut earlier: v1::ApplicationSettings,
+) -> v1::ApplicationSettings {
+    let mut all = request.settings.clone().unwrap_or_default();
+    let mut typed = earlier.chart.unwrap_or_default();
+    if has_set(&all) && !unsets(request, "set") {
+        earlier.set.retain(|path, _| !sets(&all, path));
+        typed.set.retain(|path, _| !sets(&all, path));
+        all.set.extend(earlier.set);
+        all.chart.get_or_insert_default().set.extend(typed.set);
+    }
+    if has_values(&all) && !unsets(request, "values") {
+        all.values.splice(..0, earlier.values);
+        let own = &mut all.chart.get_or_insert_default().values;
+        // The same file may come every day.
+        typed.values.retain(|old| !own.iter().any(|new| covers(new, old)));
+        own.splice(..0, typed.values);
+    }
+    all
+}
+
+/// Whether an object of values leaves nothing of an older one.
+fn covers(new: &str, old: &str) -> bool {
+    let (Ok(later), Ok(mut all)) = (new.parse::<Value>(), old.parse::<Value>()) else {
+        return new == old;
+    };
+    merge_values(&mut all, later.clone());
+    all == later
+}
+
+/// The chart settings of an application.
+pub(super) fn of(application: &v1::Application) -> v1::Chart {
+    application.process.as_ref().and_then(|process| process.chart.clone()).unwrap_or_default()
 }
 
 /// The objects of values of an application; `None` if one is in the content store.

@@ -6,7 +6,7 @@
 
 use super::{
     application::{self, Given},
-    containers, invalid, name_in, names, network, position_of, sources, stored,
+    chart, containers, invalid, name_in, names, network, position_of, sources, stored,
 };
 use crate::{Change, Kind, Present, Target};
 use api::{
@@ -118,15 +118,12 @@ pub(super) fn with_image(
     let loses_init = loses_init
         && current.is_some()
         && request.settings.as_ref().is_none_or(|settings| settings.init.is_none());
-    // Removing an override brings the package's own value back.
-    let is_overridden =
-        |name: &str| overrides.get(&application.name).is_some_and(|own| own.env.contains_key(name));
-    let unset =
-        request.unset.iter().filter(|field| !field.strip_prefix("env.").is_some_and(is_overridden));
-    let unset: Vec<String> = unset.cloned().collect();
+    let unset = unset_in_package(request, overrides.get(&application.name));
     application::unset(application, &mut given, &unset, is_generated.then_some(image));
     let (before, settings) = (application.clone(), request.settings.clone().unwrap_or_default());
-    application::set(application, &mut given, &settings);
+    let merged =
+        keeps_version(request).then(|| chart::merged(request, given.values_of(application)));
+    application::set(application, &mut given, merged.as_ref().unwrap_or(&settings));
     super::passwords::follow_words(application, request);
     let ports = (is_generated.then_some(&image.ports), &unpublished);
     application::set_network(application, &mut given, (&settings, is_new), ports);
@@ -156,13 +153,29 @@ pub(super) fn with_image(
     }
     let is_plain = is_generated && given == Given::default();
     let mut dropped: Vec<_> = earlier.paths().difference(&given.paths()).cloned().collect();
-    dropped.retain(|_| request.unset.iter().all(|field| field != "set"));
+    dropped.retain(|_| !chart::unsets(request, "set"));
     let mut built =
         with_free_version(state, tenant, package, position, is_plain, given.on_disconnect);
     if built.is_new {
         sources::record_image((state, tenant), &mut built.package, (image, request), &sources);
     }
     Ok(Built { loses_init, dropped, hiding, ..built })
+}
+
+pub(super) fn keeps_version(request: &v1::DeployRequest) -> bool {
+    matches!(request.source, Some(v1::deploy_request::Source::KeepVersion(_)))
+}
+
+/// The fields to remove from an application. Values that the request replaces stay until then, with their passwords.
+fn unset_in_package(request: &v1::DeployRequest, changes: Option<&v1::Override>) -> Vec<String> {
+    let settings = request.settings.as_ref().filter(|_| keeps_version(request));
+    let stays = |field: &str| match field.strip_prefix("env.") {
+        // Removing an override brings the package's own value back.
+        Some(name) => changes.is_some_and(|own| own.env.contains_key(name)),
+        None if field == "set" => settings.is_some_and(chart::has_set),
+        None => field == "values" && settings.is_some_and(chart::has_values),
+    };
+    request.unset.iter().filter(|field| !stays(field)).cloned().collect()
 }
 
 /// The annotation with the settings that requests gave to an application.

@@ -25,10 +25,6 @@ pub(super) fn chart_in<'a>(
     found.next().filter(|_| found.next().is_none())
 }
 
-pub(super) fn chart_of(application: &v1::Application) -> v1::Chart {
-    application.process.as_ref().and_then(|process| process.chart.clone()).unwrap_or_default()
-}
-
 /// The literal variables as single values in JSON, with the types that a host gives them.
 pub(super) fn variables<'a>(
     env: impl Iterator<Item = (&'a String, &'a v1::Value)>,
@@ -124,7 +120,7 @@ pub fn planned_chart(
 fn leaves(application: &v1::Application) -> BTreeMap<String, String> {
     let documents = chart::documents(application).unwrap_or_default();
     let mut open = Vec::from_iter(documents.into_iter().map(|value| (String::new(), value)));
-    let single = chart_of(application).set.into_iter().chain(variables(application.env.iter()));
+    let single = chart::of(application).set.into_iter().chain(variables(application.env.iter()));
     open.extend(single.map(|(path, json)| (path, json.parse::<Value>().unwrap_or_default())));
     let mut all = BTreeMap::new();
     // The last value wins, and comes first here.
@@ -158,7 +154,7 @@ pub fn retagged_images(
     }
     let package = stored(state, &tenant, &spec.package, &spec.version)?;
     let before = effective(&package, &spec, request, source)?;
-    let carried = Some(chart_of(&before).images).filter(|images| !images.is_empty())?;
+    let carried = Some(chart::of(&before).images).filter(|images| !images.is_empty())?;
     let after = planned_chart(schema, state, request, source).ok()??;
     let (was, mut images) = (leaves(&before), Vec::new());
     for (path, tag) in leaves(&after).iter().filter(|(path, text)| was.get(*path) != Some(*text)) {
@@ -187,5 +183,5 @@ pub fn retagged_images(
         }
         images.extend((new != image).then_some(new));
     }
-    Some(images).filter(|images| !images.is_empty() && !chart_of(&after).images.is_empty())
+    Some(images).filter(|images| !images.is_empty() && !chart::of(&after).images.is_empty())
 }

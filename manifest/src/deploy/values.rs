@@ -98,18 +98,14 @@ impl<'a> ChartUpdate<'a> {
         self.settings.chart.clone().unwrap_or_default()
     }
 
-    fn unsets(&self, name: &str) -> bool {
-        self.request.unset.iter().any(|field| field == name)
-    }
-
     /// Replaces a stored package by a generated version, if the request gives its chart other images.
     pub(super) fn carry_images(
         &self,
         schema: &Schema,
         package: &mut v1::Package,
     ) -> Result<Option<Change>, Rejection> {
-        let own = BTreeSet::from_iter(planned::chart_of(&self.application).images);
-        let (images, is_unset) = (self.wanted().images, self.unsets("images"));
+        let own = BTreeSet::from_iter(chart::of(&self.application).images);
+        let (images, is_unset) = (self.wanted().images, chart::unsets(self.request, "images"));
         let is_same =
             images.iter().all(|image| own.contains(image)) && (own.is_empty() || !is_unset);
         if self.is_in_package || is_same {
@@ -147,19 +143,32 @@ impl<'a> ChartUpdate<'a> {
             let message = format!("{text} {}", listed(&paths));
             warnings.extend((!paths.is_empty()).then(|| no_effect::warning(draft, code, message)));
         };
-        self.remove_hiding(&mut changes);
-        if !self.is_in_package {
+        // With the chart at hand the overrides stay.
+        if !self.is_in_package || package::keeps_version(self.request) {
+            self.remove_hiding(&mut changes);
+        }
+        if self.is_in_package {
+            let variables = changes.env.keys().filter(|key| !self.request.env.contains_key(*key));
+            let mut hiding = Vec::from_iter(variables.chain(changes.set.keys()).cloned());
+            hiding.retain(|path| chart::sets(&self.settings, path));
+            let hides_file = chart::has_values(&self.settings) && !changes.values.is_empty();
+            hiding.extend(hides_file.then(|| "values".to_owned()));
+            warn(
+                "FILE_OVERRIDDEN",
+                "these overrides of the deployment win over the flags:",
+                hiding,
+            );
+        } else {
             let configured = planned::configured(package, &self.application, spec);
             let hiding = self.set_values(&mut changes, &configured);
             self.set_variables(&mut changes, &configured)?;
             warn("FILE_OVERRIDDEN", "single values win over the values file at", hiding);
             let mut gone = Vec::from_iter(earlier.set.keys().cloned());
-            gone.retain(|path| !changes.set.contains_key(path) && !self.unsets("set"));
+            gone.retain(|path| {
+                !changes.set.contains_key(path) && !chart::unsets(self.request, "set")
+            });
             let text = "newer values replace those of an earlier --set, so this removes";
             warn("VALUES_REMOVED", text, gone);
-        } else if chart::has_values(&self.settings) && !changes.values.is_empty() {
-            let text = "the deployment's overrides have values that win over the values file of";
-            warn("FILE_OVERRIDDEN", text, vec![name.clone()]);
         }
         if changes != earlier {
             spec.overrides.remove(name);
@@ -183,28 +192,35 @@ impl<'a> ChartUpdate<'a> {
                 changes.set.remove(name);
             }
         }
-        if self.settings.namespace.is_some() || self.unsets("namespace") {
+        if self.settings.namespace.is_some() || chart::unsets(self.request, "namespace") {
             changes.namespace = self.settings.namespace.clone().unwrap_or_default();
             changes.namespace.retain(|_| !self.is_in_package);
         }
     }
 
-    /// Replaces the values. Returns the paths at which older single values hide the request's files.
+    /// Adds the values. Returns the paths at which older single values hide the request's files.
     fn set_values(&self, changes: &mut v1::Override, configured: &v1::Application) -> Vec<String> {
         let parsed = |texts: &[String]| -> Vec<Value> {
             texts.iter().filter_map(|text| text.parse().ok()).collect()
         };
         let wanted = self.wanted();
-        let (was, is) = (parsed(&changes.values), parsed(&wanted.values));
-        if self.unsets("values") || !wanted.values.is_empty() {
-            changes.values.clone_from(&wanted.values);
+        let (values, set) = (changes.values.clone(), changes.set.clone());
+        let chart = Some(v1::Chart { values, set, ..Default::default() });
+        let earlier = v1::ApplicationSettings { chart, ..Default::default() };
+        let all = chart::merged(self.request, earlier).chart.unwrap_or_default();
+        let (was, is) = (parsed(&changes.values), parsed(&all.values));
+        if chart::unsets(self.request, "values") || chart::has_values(&self.settings) {
+            changes.values = all.values;
         }
-        if self.unsets("set") || !wanted.set.is_empty() || !self.settings.set.is_empty() {
-            changes.set.clone_from(&wanted.set);
-        } else if !is.is_empty() {
-            changes.set.retain(|path, _| chart::value_at(&was, path) == chart::value_at(&is, path));
+        if chart::unsets(self.request, "set") || chart::has_set(&self.settings) {
+            changes.set = all.set;
         }
-        let mut single = planned::chart_of(configured).set;
+        changes.set.retain(|path, _| {
+            is.is_empty()
+                || wanted.set.contains_key(path)
+                || chart::value_at(&was, path) == chart::value_at(&is, path)
+        });
+        let mut single = chart::of(configured).set;
         single.extend(changes.set.clone());
         single.extend(planned::variables(configured.env.iter().chain(&changes.env)));
         single.retain(|path, json| {
@@ -221,7 +237,7 @@ impl<'a> ChartUpdate<'a> {
         configured: &v1::Application,
     ) -> Result<(), Rejection> {
         use v1::value::Value::{Literal, SecretRef};
-        let (wanted, of_package) = (self.wanted(), planned::chart_of(configured).secrets);
+        let (wanted, of_package) = (self.wanted(), chart::of(configured).secrets);
         let refusal = |path: &str, rule: &str| {
             let message = format!("{} {rule}", crate::path::quoted(path));
             let remedy = "use --env or the package's parameter, or apply another version of it";

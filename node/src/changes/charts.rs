@@ -139,6 +139,8 @@ impl ChangeApplier {
         source: Source,
     ) -> Result<v1::ApplyResponse, Status> {
         let state = self.context.ledger.read(State::clone);
+        // A digest in the request may name content that the caller cannot download.
+        let own = request.settings.as_ref().and_then(|own| own.chart.clone()).unwrap_or_default();
         let plan = move |changes: &Self| -> Result<Option<v1::Application>, Status> {
             deploy::planned_chart(changes.schema()?, &state, &request, &source).map_err(rejected)
         };
@@ -147,7 +149,8 @@ impl ChangeApplier {
         };
         let chart = application.process.get_or_insert_default().chart.get_or_insert_default();
         for text in chart.values.iter_mut().chain(chart.set.values_mut()) {
-            let Ok(digest) = text.parse::<Digest>() else { continue };
+            let is_given = own.values.iter().chain(own.set.values()).any(|given| *given == *text);
+            let (Ok(digest), false) = (text.parse::<Digest>(), is_given) else { continue };
             let size =
                 |state: &State| Some(state.images.get(&(tenant.clone(), digest))?.size_bytes);
             let Some(size_bytes) = self.context.ledger.read(size) else { continue };

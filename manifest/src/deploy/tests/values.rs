@@ -8,6 +8,7 @@ fn change(shop: &mut Shop, package: &str, mut request: Value) -> Result<(), Reje
     request["targets"] = json!({ "clusters": ["north"] });
     let mut request: v1::DeployRequest = SCHEMA.read(&request).unwrap();
     let source = Source::package(package).unwrap_or(Source::Present);
+    request.source = package.is_empty().then_some(v1::deploy_request::Source::KeepVersion(true));
     make_typed(request.settings.get_or_insert_default())?;
     if let Some(images) = retagged_images(&SCHEMA, &shop.0, &request, &source) {
         let chart = request.settings.get_or_insert_default().chart.get_or_insert_default();
@@ -29,7 +30,7 @@ fn shop_with_chart() -> (Shop, v1::Application) {
 }
 
 fn chart(shop: &Shop) -> v1::Chart {
-    planned::chart_of(&shop.applications()[0])
+    crate::deploy::chart::of(&shop.applications()[0])
 }
 
 #[test]
@@ -46,6 +47,28 @@ fn kept_version_gets_values_as_with_the_chart_and_carries_a_changed_tag() {
     change(&mut shop, "", json!({ "settings": { "set": { "tag": "3" } } })).unwrap();
     assert_eq!(chart(&shop).images, [format!("box:3@{}", digest('c'))]);
     assert!(shop.spec().overrides.is_empty(), "the variable would hide the newer value");
+}
+
+#[test]
+fn kept_version_keeps_earlier_values_and_passwords() {
+    let (mut shop, image) = shop_with_chart();
+    let first = json!({
+        "values": [r#"{"disk":true}"#],
+        "set": { "hosts[1]": "1", "password": passwords::STAND_IN, "size": "1" },
+        "secrets": { "password": { "name": "shop", "key": format!("{}password", model::FLAG_KEY) } },
+    });
+    shop.deploy(&image, json!({ "settings": { "chart": first } })).unwrap();
+    for file in ["mode: a", "mode: b"] {
+        let settings = json!({ "values": [file], "set": { "hosts": "null" } });
+        change(&mut shop, "", json!({ "settings": settings })).unwrap();
+    }
+    assert_eq!(chart(&shop).values, [r#"{"disk":true}"#, r#"{"mode":"b"}"#]);
+    assert_eq!(Vec::from_iter(chart(&shop).set.into_keys()), ["hosts", "password", "size"]);
+
+    // The console removes a single value by sending the others.
+    let settings = json!({ "chart": { "set": { "password": passwords::STAND_IN } } });
+    change(&mut shop, "", json!({ "settings": settings, "unset": ["set"] })).unwrap();
+    assert_eq!((chart(&shop).set.len(), chart(&shop).secrets.len()), (1, 1));
 }
 
 #[test]
@@ -75,6 +98,7 @@ fn written_package_stays_as_it_is_and_its_values_outlast_an_upgrade() {
 
     change(&mut shop, "", json!({ "settings": { "set": { "image.tag": "2" } } })).unwrap();
     assert_eq!(chart(&shop).images, [format!("box:2@{}", digest('c'))]);
+    assert_eq!(shop.spec().overrides["web"].set["b"], "false");
     let tenant = Name::new("acme").unwrap();
     let extensions = shop.0.packages_of(&tenant).filter(|package| package.is_extension());
     assert_eq!(Vec::from_iter(extensions.map(|package| package.version.as_str())), ["1", "2"]);
