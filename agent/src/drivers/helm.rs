@@ -353,6 +353,7 @@ impl Driver for HelmDriver {
             self.compared.lock().await.remove(job);
             self.pulls.lock().await.remove(job);
             self.pauses.lock().await.remove(job);
+            storage::lock(&self.superseded).remove(job);
             removed(fs::remove_dir_all(self.dir(job))).map_err(disk("remove the job's files"))
         }
         .boxed()

@@ -56,16 +56,29 @@ pub(super) async fn flags(
         return Ok(ON_SERVER);
     }
     let cluster = cluster.patient().within(&release.namespace).await?;
-    if answer(cluster.read("kubectl", &TRY_ON_SERVER, &objects).await)?.is_some() {
-        return Ok(ON_SERVER);
-    }
-    if is_return || answer(cluster.read("kubectl", &TRY_ON_CLIENT, &objects).await)?.is_some() {
+    let rejection = match cluster.read("kubectl", &TRY_ON_SERVER, &objects).await {
+        Ok(_) => return Ok(ON_SERVER),
+        Err(error) if error.cause() == Cause::NoAnswer => return Err(error),
+        Err(error) => error.to_string(),
+    };
+    if is_return
+        || needs_client(&rejection)
+        || answer(cluster.read("kubectl", &TRY_ON_CLIENT, &objects).await)?.is_some()
+    {
         return Ok(ON_CLIENT);
     }
     let Some(present) = release::live(history).first() else { return Ok(ON_SERVER) };
     // Helm 3 has recorded no method.
     let was_on_server = release.record(&cluster, present).await?["apply_method"] == "ssa";
     Ok(if was_on_server { ON_SERVER } else { ON_CLIENT })
+}
+
+/// Whether a rejection is one of server-side apply alone. A dry run on the client could not show that while a namespace or
+/// a service account is missing that Helm will create first.
+fn needs_client(rejection: &str) -> bool {
+    let known = ["duplicate entries for key", "Forbidden: may not be specified"];
+    known.iter().any(|text| rejection.contains(text))
+        && !rejection.contains("field not declared in schema")
 }
 
 /// The output of a dry run; `None` if it was rejected.

@@ -1,25 +1,29 @@
-//! The Jobs and Pods of hooks. One that runs is cut off only by a version with other hooks, and one that has ended blocks nothing.
+//! The Jobs and Pods of hooks. One that has ended or cannot start blocks nothing.
+//!
+//! Nothing tells a migration from a hook that hangs, except its time limit. So one that runs is cut off only when that
+//! is over, and only for a version that has changed it. A version that does not have the hook leaves it alone.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::time::Duration;
 
-use guard::files;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::install::Installation;
 use super::release::{HelmRelease, HelmRevision};
-use super::workloads::{Workloads, failure_of, identity, state_of, text};
-use super::{HelmDriver, manifest, one_line};
+use super::workloads::{Workloads, failure_of, identity, state_of, text, time_since};
+use super::{HelmDriver, disk, manifest, one_line};
 use crate::driver::{Cause, DriverError, JobId, JobSpec};
 
 /// The default limit for each hook, as with Helm.
 pub(super) const HOOK_MAX: Duration = Duration::from_secs(300);
 /// Time between two looks at a running hook.
 const EVERY: Duration = Duration::from_secs(3);
-
-/// A version with other hooks lets those of the version before run for this long.
-const GRACE: Duration = Duration::from_secs(15);
+/// A new hook counts as running for this long, because the status of its pod lags behind.
+const STARTUP: Duration = Duration::from_secs(30);
+/// The file in a job's folder with the time limit of the hooks that were begun last, in ms.
+const TIMEOUT: &str = "hook-timeout";
 
 /// The limit for each hook.
 pub(super) fn timeout_of(spec: &JobSpec) -> Duration {
@@ -40,9 +44,48 @@ pub(super) fn patience_of(spec: &JobSpec) -> Duration {
 /// The hooks that failed or interrupted operations have left on the cluster.
 #[derive(Default)]
 pub(super) struct Leftovers {
-    pub(super) running: Vec<Value>,
+    pub(super) running: Vec<RunningHook>,
     /// Those that have ended, or cannot start.
     idle: Vec<Value>,
+}
+
+/// A hook that is at work, although Helm no longer waits for it.
+pub(super) struct RunningHook {
+    /// Its Job or Pod.
+    object: Value,
+    /// Its entry in the record of the revision that began it.
+    entry: Value,
+    /// The fingerprint of that revision.
+    fingerprint: Option<String>,
+}
+
+impl RunningHook {
+    /// The hooks of a record that do its work when Helm runs `verb`. A name may have the revision or a hash in it.
+    fn successors<'a>(&self, record: &'a Value, verb: &str) -> Vec<&'a Value> {
+        let is_successor = |hook: &&Value| {
+            let mut events = hook["events"].as_array().into_iter().flatten();
+            events.any(|event| event.as_str().is_some_and(|event| event.ends_with(verb)))
+                && hook["kind"] == self.entry["kind"]
+                && (hook["name"] == self.entry["name"] || hook["path"] == self.entry["path"])
+        };
+        hooks_of(record).filter(is_successor).collect()
+    }
+
+    /// Whether another version has changed it. The same hook would only begin anew.
+    fn is_replaced_by(&self, successors: &[&Value], fingerprint: &str) -> bool {
+        self.fingerprint.as_deref().is_some_and(|own| own != fingerprint)
+            && !successors.is_empty()
+            && successors.iter().all(|hook| hook["manifest"] != self.entry["manifest"])
+    }
+}
+
+fn age_of(object: &Value) -> Duration {
+    time_since(text(object, "/metadata/creationTimestamp"))
+}
+
+/// Whether Helm has begun a hook of a record, and has not seen it end.
+fn is_open(entry: &Value) -> bool {
+    entry["last_run"]["phase"] == "Running"
 }
 
 /// Whether a hook may be at work. One whose pods cannot start, or are between two crashes, is not.
@@ -56,7 +99,9 @@ fn is_at_work(hook: &Value, all: &Workloads) -> bool {
         containers.any(|container| container["state"]["running"].is_object())
     };
     pods.iter().any(runs)
-        || !has_ended && pods.iter().all(|pod| super::workloads::reason_of(pod).is_none())
+        || !has_ended
+            && age_of(hook) < STARTUP
+            && pods.iter().all(|pod| super::workloads::reason_of(pod).is_none())
 }
 
 impl HelmDriver {
@@ -76,54 +121,76 @@ impl HelmDriver {
         // Only its revisions tell which hooks are those of a release.
         for revision in history.iter().rev() {
             let record = release.record(&self.kubernetes, revision).await?;
-            let texts = hooks_of(&record).filter_map(|hook| hook["manifest"].as_str());
-            for object in texts.flat_map(|text| manifest::of_kinds(text, &["Job", "Pod"])) {
-                let (kind, namespace, name) = identity(&object);
-                let namespace = if namespace.is_empty() { &release.namespace } else { namespace };
-                let hook = all.find((kind, namespace, name)).filter(|hook| is_hook(hook));
-                let Some(hook) = hook.filter(|hook| seen.insert(identity(hook))) else { continue };
-                let has_succeeded = state_of(hook).is_none();
-                if is_at_work(hook, &all) {
-                    found.running.push(hook.clone());
-                } else if !has_succeeded || !revision.was_deployed() {
-                    found.idle.push(hook.clone());
+            for entry in hooks_of(&record) {
+                for object in manifest::of_kinds(text(entry, "/manifest"), &["Job", "Pod"]) {
+                    let (kind, namespace, name) = identity(&object);
+                    let namespace =
+                        if namespace.is_empty() { &release.namespace } else { namespace };
+                    let hook = all.find((kind, namespace, name));
+                    let Some(hook) = hook.filter(|hook| is_hook(hook)) else { continue };
+                    let has_succeeded = state_of(hook).is_none();
+                    if is_at_work(hook, &all) {
+                        let (object, entry) = (hook.clone(), entry.clone());
+                        let fingerprint = revision.fingerprint.clone();
+                        found.running.push(RunningHook { object, entry, fingerprint });
+                    } else if seen.insert(identity(hook))
+                        && (!has_succeeded || !revision.was_deployed())
+                    {
+                        found.idle.push(hook.clone());
+                    }
                 }
             }
         }
+        // Several revisions name a hook, such as the rollback after the one that began it.
+        let mut uids = BTreeSet::new();
+        found.running.sort_by_key(|hook| !is_open(&hook.entry));
+        found.running.retain(|hook| uids.insert(text(&hook.object, "/metadata/uid").to_owned()));
         Ok(found)
     }
 
-    /// Waits for the hooks of earlier attempts, which Helm would delete while they run, and then deletes them.
-    /// `record` is that of the revision to come.
+    /// Waits for those hooks of earlier attempts that Helm would delete or run twice at once, and then deletes them.
+    /// `record` is that of the revision which `verb` is to make; null if that is unknown.
     pub(super) async fn make_way_for_hooks(
         &self,
         wanted: &Installation<'_>,
         history: &[HelmRevision],
         record: &Value,
+        verb: &str,
     ) -> Result<(), DriverError> {
         let (spec, began) = (wanted.spec, Instant::now());
+        let file = self.dir(wanted.job).join(TIMEOUT);
+        let earlier = fs::read_to_string(&file).ok().and_then(|ms| ms.parse().ok());
+        let limit = earlier.map_or(HOOK_MAX, Duration::from_millis).max(timeout_of(spec));
         loop {
             if self.is_superseded(wanted.job) {
                 return Err(superseded());
             }
-            let Leftovers { mut running, mut idle } =
-                self.leftovers(&wanted.release, history).await?;
-            if !running.is_empty()
-                && began.elapsed() >= GRACE.min(patience_of(spec))
-                && self.replaces_hooks(wanted, history, record).await?
-            {
-                idle.append(&mut running);
+            let Leftovers { running, mut idle } = self.leftovers(&wanted.release, history).await?;
+            let (mut awaited, mut keeps_any) = (None, false);
+            for hook in running {
+                let successors = hook.successors(record, verb);
+                if successors.is_empty() && record.is_object() {
+                    keeps_any = true;
+                } else if age_of(&hook.object) >= limit
+                    && hook.is_replaced_by(&successors, &wanted.fingerprint)
+                {
+                    idle.push(hook.object);
+                } else {
+                    awaited = Some(hook.object);
+                }
             }
-            let Some(hook) = running.first() else {
+            let Some(hook) = awaited else {
                 // Their pods have to end before those of the new hooks begin.
                 let flags = ["--ignore-not-found", "--cascade=foreground"];
                 for hook in &idle {
                     self.kubernetes.patient().on(hook, "delete", &flags).await?;
                 }
-                return Ok(());
+                let limit = if keeps_any { limit } else { timeout_of(spec) };
+                let written = fs::write(&file, limit.as_millis().to_string());
+                return written.map_err(disk("write the time limit of hooks"));
             };
             if began.elapsed() >= patience_of(spec) {
-                let (kind, namespace, name) = identity(hook);
+                let (kind, namespace, name) = identity(&hook);
                 let kind = kind.to_lowercase();
                 let message = format!(
                     "hook {name} of an earlier attempt still runs: wait for it, or run `kubectl delete {kind} {name} -n {namespace}`"
@@ -132,27 +199,6 @@ impl HelmDriver {
             }
             sleep(EVERY).await;
         }
-    }
-
-    /// Whether the interrupted hook is one of another version with other hooks. The same ones would only begin anew.
-    async fn replaces_hooks(
-        &self,
-        wanted: &Installation<'_>,
-        history: &[HelmRevision],
-        record: &Value,
-    ) -> Result<bool, DriverError> {
-        for revision in history.iter().rev().filter(|_| record.is_object()) {
-            let earlier = wanted.release.record(&self.kubernetes, revision).await?;
-            if hooks_of(&earlier).any(|hook| hook["last_run"]["phase"] == "Running") {
-                let is_other =
-                    revision.fingerprint.as_ref().is_some_and(|other| *other != wanted.fingerprint);
-                let [old, new] = [&earlier, record].map(|record| {
-                    BTreeSet::from_iter(hooks_of(record).map(|hook| text(hook, "/manifest")))
-                });
-                return Ok(is_other && old != new);
-            }
-        }
-        Ok(false)
     }
 
     pub(super) fn is_superseded(&self, job: &JobId) -> bool {
@@ -199,11 +245,8 @@ impl HelmDriver {
     async fn present_hook(&self, release: &HelmRelease) -> Option<(String, Duration)> {
         let history = release.history(&self.kubernetes).await.ok()?;
         let record = release.record(&self.kubernetes, history.last()?).await.ok()?;
-        let mut hooks = record["hooks"].as_array()?.iter();
-        let hook = hooks.find(|hook| hook["last_run"]["phase"] == "Running")?;
-        let began: jiff::Timestamp = hook["last_run"]["started_at"].as_str()?.parse().ok()?;
-        let age = files::wall_ms().saturating_sub(began.as_millisecond().unsigned_abs());
-        Some((hook["name"].as_str()?.to_owned(), Duration::from_millis(age)))
+        let hook = hooks_of(&record).find(|hook| is_open(hook))?;
+        Some((hook["name"].as_str()?.to_owned(), time_since(text(hook, "/last_run/started_at"))))
     }
 
     /// The reason of the pod of a hook that an error of Helm names. The pod's last lines go into the job's log.

@@ -24,7 +24,7 @@ case "${0##*/} $*" in
 "helm template"*) cat rendered ;;
 "helm list"*) echo '[{"name": "shop", "namespace": "default", "status": "deployed", "revision": "2"}]' ;;
 helm*--dry-run=server*) cat dry-run ;;
-"kubectl apply --server-side"*--dry-run=server*) [ ! -f no-server ] ;;
+"kubectl apply --server-side"*--dry-run=server*) [ ! -f no-server ] || { cat no-server >&2; exit 1; } ;;
 "kubectl apply"*--dry-run=server*) [ ! -f no-client ] ;;
 "kubectl create --dry-run=client"*) [ ! -f converted ] || cat converted ;;
 "kubectl get configmap/"*) cat sources ;;
@@ -401,7 +401,7 @@ async fn release_runs_only_while_all_of_it_does() {
 }
 
 #[tokio::test]
-async fn only_the_pod_of_an_abandoned_revision_is_replaced() {
+async fn only_a_pod_that_holds_up_an_update_is_replaced() {
     let cluster = Cluster::running().await;
     let set = object(
         "StatefulSet",
@@ -413,8 +413,14 @@ async fn only_the_pod_of_an_abandoned_revision_is_replaced() {
             (json!({ "controller-revision-hash": revision }), json!([{ "uid": "db" }]));
         json!({ "kind": "Pod", "metadata": { "name": revision, "labels": labels, "ownerReferences": owners } })
     };
-    cluster.unready(&[set, pod("good"), pod("next"), pod("broken")]).await;
+    let mut hanging = pod("good");
+    hanging["status"]["conditions"] = json!([{ "type": "Ready", "status": "False", "lastTransitionTime": "2020-01-01T00:00:00Z" }]);
+    cluster.unready(&[set.clone(), hanging.clone(), pod("next"), pod("broken")]).await;
     assert_calls(&cluster.changes(), &["kubectl delete Pod broken"]);
+    cluster.unready(&[set.clone(), pod("good")]).await;
+    assert_calls(&cluster.changes(), &[]);
+    cluster.unready(&[set, hanging]).await;
+    assert_calls(&cluster.changes(), &["kubectl delete Pod good"]);
 }
 
 #[tokio::test]

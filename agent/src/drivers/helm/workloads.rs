@@ -1,11 +1,15 @@
 //! The workloads of a cluster, as `kubectl get` lists them, and whether those of a release are ready.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde_json::Value;
 
 use super::pods::RESTARTED;
 use super::release::HelmRelease;
+
+/// An update of a stateful set leaves its unready pods this long to start: a database may be creating its files.
+const SLOW_START: Duration = Duration::from_secs(60);
 
 pub(super) struct Workloads {
     /// Deployments, stateful sets, daemon sets, replica sets, jobs, pods and nodes.
@@ -19,6 +23,20 @@ pub(super) fn number(object: &Value, path: &str) -> i64 {
 
 pub(super) fn text<'a>(object: &'a Value, path: &str) -> &'a str {
     object.pointer(path).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// The time since a timestamp, zero if there is none.
+pub(super) fn time_since(timestamp: &str) -> Duration {
+    let Ok(at) = timestamp.parse::<jiff::Timestamp>() else { return Duration::ZERO };
+    let at_ms = u64::try_from(at.as_millisecond()).unwrap_or(0);
+    Duration::from_millis(guard::files::wall_ms().saturating_sub(at_ms))
+}
+
+/// For how long a pod has not been ready.
+fn unready_for(pod: &Value) -> Duration {
+    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    let unready = conditions.find(|entry| entry["type"] == "Ready" && entry["status"] == "False");
+    unready.map_or(Duration::ZERO, |entry| time_since(text(entry, "/lastTransitionTime")))
 }
 
 impl Workloads {
@@ -95,14 +113,25 @@ impl Workloads {
                 && set["status"]["observedGeneration"] == set["metadata"]["generation"]
         };
         self.of(release).filter(is_rolling).find_map(|set| {
-            self.objects.iter().find(|pod| {
-                let revision = &pod["metadata"]["labels"]["controller-revision-hash"];
+            let is_own = |pod: &&Value| {
                 pod["metadata"]["ownerReferences"][0]["uid"] == set["metadata"]["uid"]
-                    && pod["metadata"]["deletionTimestamp"].is_null()
-                    && *revision != set["status"]["updateRevision"]
+            };
+            let pods = Vec::from_iter(self.objects.iter().filter(is_own));
+            let is_of = |pod: &Value, revision: &str| {
+                pod["metadata"]["labels"]["controller-revision-hash"] == set["status"][revision]
+            };
+            // Once the update has a pod, that one shows whether the others should follow.
+            let has_begun = pods.iter().any(|pod| {
+                is_of(pod, "updateRevision") || pod["metadata"]["deletionTimestamp"].is_string()
+            });
+            pods.into_iter().find(|pod| {
+                pod["metadata"]["deletionTimestamp"].is_null()
+                    && !is_of(pod, "updateRevision")
                     && condition(pod, "Ready").is_none()
-                    // A pod of the version that worked may only be slow to start.
-                    && (*revision != set["status"]["currentRevision"] || reason_of(pod).is_some())
+                    // A pod of the current version may only be slow to start.
+                    && (!is_of(pod, "currentRevision")
+                        || reason_of(pod).is_some()
+                        || !has_begun && unready_for(pod) >= SLOW_START)
             })
         })
     }

@@ -73,6 +73,9 @@ async fn client_side_apply_is_used_where_only_it_works() {
     assert!(!is_on_server().await);
     cluster.set("no-client", "");
     assert!(is_on_server().await, "a mistyped field stays an error");
+    cluster.set("no-server", "env: duplicate entries for key MODE");
+    assert!(!is_on_server().await, "the namespace may be missing");
+    cluster.set("no-server", "");
     cluster.set_record(json!({}));
     assert!(!is_on_server().await, "Helm 3 has let it pass");
 }

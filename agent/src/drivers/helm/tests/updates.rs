@@ -27,15 +27,16 @@ impl Cluster {
         self.set("secret", &json!({ "kind": "Secret", "metadata": {}, "data": data }).to_string());
     }
 
-    /// Lets all revisions have the hook `migrate`, whose Job has this condition.
-    fn set_hook(&self, condition: &str) {
+    /// Lets all revisions have the hook `migrate`, whose Job has this condition. Returns that Job.
+    fn set_hook(&self, condition: &str) -> Value {
         let last_run = json!({ "phase": "Running", "started_at": "2026-01-01T00:00:00Z" });
-        let hook = json!({ "name": "migrate", "manifest": "kind: Job\nmetadata: {name: migrate}", "last_run": last_run });
+        let hook = json!({ "name": "migrate", "path": "a", "manifest": "kind: Job\nmetadata: {name: migrate}", "last_run": last_run });
         self.set_record(json!({ "hooks": [hook] }));
         let status = json!({ "conditions": [{ "type": condition, "status": "True" }] });
         let mut job = object("Job", "migrate", json!({ "status": status }));
         job["metadata"]["annotations"] = json!({ "helm.sh/hook": "pre-upgrade" });
-        self.set_objects("workloads", &[job]);
+        self.set_objects("workloads", std::slice::from_ref(&job));
+        job
     }
 
     /// The state after a look at a pod with this many restarts.
@@ -80,21 +81,50 @@ async fn return_runs_no_upgrade_hooks() {
 }
 
 #[tokio::test]
-async fn running_hook_is_cut_off_only_by_other_hooks() {
+async fn running_hook_is_cut_off_only_if_it_is_overdue_and_changed() {
+    const OLD: &str = "2020-01-01T00:00:00Z";
+    let (same, changed) = ("kind: Job\nmetadata: {name: migrate}", "kind: Job");
+    let (waits, upgrades): (&[&str], &[&str]) = (&[], &["helm upgrade"]);
+    let replaces = &["kubectl delete Job migrate", "helm upgrade"][..];
+    for (created, runs, name, path, manifest, calls) in [
+        ("", true, "migrate", "b", changed, waits),
+        ("", true, "migrate-2", "a", changed, waits),
+        ("", true, "notify", "b", changed, upgrades),
+        (OLD, true, "migrate", "a", same, waits),
+        (OLD, true, "migrate", "a", changed, replaces),
+        (OLD, false, "migrate", "a", same, replaces),
+    ] {
+        let (mut cluster, history) = Cluster::installed(DEPLOYED).await;
+        cluster.set("history", &format!("{history}3 v3 failed muster other.3;"));
+        let mut job = cluster.set_hook("Suspended");
+        job["metadata"]["creationTimestamp"] = created.into();
+        let state = if runs { json!({ "running": {} }) } else { json!({}) };
+        let (metadata, status) = (
+            json!({ "uid": "pod", "ownerReferences": [{ "uid": "migrate" }] }),
+            json!({ "containerStatuses": [{ "state": state }] }),
+        );
+        let pod = json!({ "kind": "Pod", "metadata": metadata, "status": status });
+        cluster.set_objects("workloads", &[job, pod]);
+        let hook =
+            json!({ "name": name, "path": path, "manifest": manifest, "events": ["pre-upgrade"] });
+        cluster.set("dry-run", &json!({ "hooks": [hook] }).to_string());
+        // Helm gets more than the millisecond of a trial.
+        cluster.step = calls.is_empty().then_some(TRIAL);
+        let started = cluster.start("0.0", &password("new")).await;
+        assert_eq!(started.is_err(), calls.is_empty(), "{started:?}");
+        assert_calls(&cluster.changes(), calls);
+    }
+}
+
+#[tokio::test]
+async fn running_hook_holds_up_a_retry_but_no_return() {
     let (mut cluster, history) = Cluster::installed(DEPLOYED).await;
     cluster.set("history", &format!("{history}3 v3 failed muster other.3;"));
     cluster.set_hook("Suspended");
     cluster.step = Some(TRIAL);
-    cluster.set("dry-run", &cluster.record().to_string());
     let error = cluster.start("0.0", &password("new")).await.unwrap_err();
     assert!(error.to_string().contains("hook migrate of an earlier attempt still runs"), "{error}");
     assert_calls(&cluster.changes(), &[]);
-
-    cluster.set("dry-run", "{}");
-    cluster.set("hangs", "");
-    cluster.start("0.0", &password("new")).await.unwrap_err();
-    assert_calls(&cluster.changes()[..1], &["kubectl delete Job migrate"]);
-    fs::remove_file(cluster.folder.path().join("hangs")).unwrap();
 
     cluster.step = Some(RETURN);
     cluster.start("0.0", &[]).await.unwrap();
