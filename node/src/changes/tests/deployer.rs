@@ -298,6 +298,36 @@ async fn deployer_of_a_chart_changes_only_its_images() {
 }
 
 #[tokio::test]
+async fn deployer_sets_a_tag_without_the_chart_and_the_other_values() {
+    let node = Box::pin(fleet()).await;
+    let mut chart = image("acme", digest(3));
+    if let Command::RegisterImage { application, .. } = &mut chart {
+        (application.driver, application.num_partitions) = (DriverKind::Helm, 1);
+    }
+    node.decide(chart).await;
+    let keep = || Source::KeepVersion(true);
+    for (caller, source, (path, text), refusal) in [
+        ("ann", Source::Image(digest(3).to_string()), ("size", "1"), ""),
+        ("ann", keep(), ("auth.password", "first-Pw"), ""),
+        ("ci", keep(), ("image.tag", "2"), ""),
+        ("ci", keep(), ("size", "2"), "other values"),
+        ("ci", keep(), ("auth.password", "second-Pw"), "a password of a chart"),
+    ] {
+        let Ask::Deploy(mut asked) = deploy("new", source, false) else { unreachable!() };
+        let north =
+            v1::targets::Targets::Clusters(v1::ClusterNames { names: vec!["north".into()] });
+        (asked.app, asked.targets) = ("new".into(), Some(v1::Targets { targets: Some(north) }));
+        asked.settings.get_or_insert_default().set.insert(path.into(), text.into());
+        match ask(&node, caller, Ask::Deploy(asked)).await.map_err(ClientError::from) {
+            Ok(()) => assert_eq!(refusal, "", "{path}"),
+            Err(error) => {
+                assert!(!refusal.is_empty() && error.message.contains(refusal), "{error:?}")
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn version_that_is_stored_again_inherits_no_permission() {
     let node = Box::pin(fleet()).await;
     for update in ["args: [one]", "args: [two]", "args: [three]"] {
