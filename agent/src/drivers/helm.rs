@@ -95,6 +95,8 @@ struct Notes {
     /// The way back, until the first version over an adopted release has proved healthy.
     adopted: Option<adoption::Adopted>,
     images: images::ImageNotes,
+    /// The names of the claims in its manifest; `None` if an earlier release has installed it.
+    claims: Option<BTreeSet<String>>,
     started_with: BTreeSet<configuration::Configuration>,
 }
 
@@ -114,6 +116,7 @@ pub struct HelmDriver {
     superseded: std::sync::Mutex<BTreeSet<JobId>>,
     /// The folder for files that one request needs.
     scratch: PathBuf,
+    volumes: Option<(Arc<crate::volumes::VolumeStore>, Arc<claims::ClusterClaims>)>,
 }
 
 fn disk(attempt: &str) -> impl FnOnce(io::Error) -> DriverError + use<'_> {
@@ -290,7 +293,7 @@ impl Driver for HelmDriver {
         job: &'a JobId,
         secrets: &'a [SecretVariable],
     ) -> BoxFuture<'a, Result<JobState, DriverError>> {
-        self.install(job, secrets).boxed()
+        self.start_on_claims(job, secrets).boxed()
     }
 
     fn probe<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<JobState, DriverError>> {

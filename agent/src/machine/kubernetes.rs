@@ -144,6 +144,7 @@ impl HostKubernetes {
     /// Deletes all that the agent has of an installation. The record goes last, so a removal can be repeated.
     pub(super) fn forget(&self) -> io::Result<()> {
         self.forget_charts()?;
+        HelmDriver::release_claims(&self.folder)?;
         for folder in [self.files(), self.folder.join(PROGRAMS), self.folder.join("helm")] {
             removed(fs::remove_dir_all(folder))?;
         }

@@ -30,7 +30,7 @@ const SKEW_SECONDS: i64 = 30;
 
 impl HelmDriver {
     /// The pods of a job's workloads, custom resources and hooks.
-    async fn pods_of(&self, job: &JobId) -> Result<Vec<Value>, DriverError> {
+    pub(super) async fn pods_of(&self, job: &JobId) -> Result<Vec<Value>, DriverError> {
         let (cluster, release) = (&self.kubernetes, HelmRelease::of(&self.spec(job)?));
         if !has_release(&self.state(job)) {
             return Ok(Vec::new());
@@ -78,7 +78,7 @@ impl HelmDriver {
         })
     }
 
-    async fn run_in_pod(
+    pub(super) async fn run_in_pod(
         &self,
         job: &JobId,
         place: &v1::PodContainer,

@@ -1,10 +1,27 @@
 //! Keeps the volume claims and CRDs of a release from Helm and Kubernetes, which would delete them with it.
+//!
+//! The modules below make the claims volumes. Reading order: `owners`, `survey`, `volumes`.
+
+mod definition;
+mod folder;
+mod freezer;
+mod owners;
+mod pause;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod volumes;
 
 use serde_json::{Value, json};
 
 use super::Kubernetes;
 use super::release::HelmRelease;
+use super::workloads::identity;
 use crate::driver::DriverError;
+
+pub(super) use owners::named_in;
+pub(super) use pause::await_writers;
+pub(super) use survey::ClusterClaims;
 
 /// The kinds that outlive their release. A namespace would take its claims with it, and a CRD all resources of its kind.
 pub(super) const KEPT_KINDS: [&str; 4] =
@@ -110,16 +127,26 @@ fn lasting_owner(claim: &Value, all: &[Value]) -> Value {
     })
 }
 
-/// Whether a claim is named `TEMPLATE-SET-NUMBER`, and has the labels that its stateful set gives it.
+/// The release that `protect` has marked an object for.
+fn labelled_release(object: &Value) -> Option<HelmRelease> {
+    let label = |name: &str| object["metadata"]["labels"][name].as_str().map(str::to_owned);
+    Some(HelmRelease { name: label(RELEASE)?, namespace: label(NAMESPACE)? })
+}
+
+/// Whether a claim has the name and the labels that a stateful set gives it.
 fn is_claim_of(set: &Value, claim: &Value) -> bool {
-    let name = |object: &Value| object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-    let mut templates = set["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten();
     let mut labels = set["spec"]["selector"]["matchLabels"].as_object().into_iter().flatten();
     claim["kind"] == "PersistentVolumeClaim"
-        && claim["metadata"]["namespace"] == set["metadata"]["namespace"]
         && labels.all(|(key, value)| claim["metadata"]["labels"][key] == *value)
-        && templates.any(|template| {
-            let prefix = format!("{}-{}-", name(template), name(set));
-            name(claim).strip_prefix(&prefix).is_some_and(|number| number.parse::<u32>().is_ok())
-        })
+        && ordinal(set, claim).is_some()
+}
+
+/// The number of a claim that is named `TEMPLATE-SET-NUMBER`.
+fn ordinal(set: &Value, claim: &Value) -> Option<i64> {
+    let ((_, namespace, set_name), (_, own, name)) = (identity(set), identity(claim));
+    let templates = set["spec"]["volumeClaimTemplates"].as_array().filter(|_| namespace == own)?;
+    templates.iter().find_map(|template| {
+        let number = name.strip_prefix(&format!("{}-{set_name}-", identity(template).2))?;
+        number.parse::<u32>().ok().map(i64::from)
+    })
 }

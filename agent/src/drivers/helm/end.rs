@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use model::{ChartCleanup, retry::Backoff};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::release::{GIVEN_BACK, HelmRelease};
+use super::install::Installation;
+use super::release::{GIVEN_BACK, HelmRelease, HelmRevision};
+use super::workloads::text;
 use super::{HelmDriver, claims, has_release, manifest, pods};
 use crate::driver::{
     DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState, ReleaseState,
@@ -71,13 +74,43 @@ impl HelmDriver {
         let mut state = JobState { phase: GuardPhase::Exited, exit, ..before };
         self.keep(job, &state)?;
         self.keep_notes(job, &super::Notes { crashes: None, ..self.notes(job) })?;
-        let ended = self.carry_out((job, &spec), ending).await;
-        state.release = Some(match &ended {
-            Ok(()) => ReleaseState::Ended(ending),
-            Err(error) => ReleaseState::NotEnded(super::one_line(&error.to_string())),
-        });
-        self.keep(job, &state)?;
+        let ended = async {
+            let _turn = self.end_pause(job).await?;
+            self.carry_out((job, &spec), ending).await?;
+            state.release = Some(ReleaseState::Ended(ending));
+            self.keep(job, &state)?;
+            // Otherwise a claim that was given back would be deleted with its tenant.
+            self.survey_claims().await
+        };
+        let ended = Box::pin(ended).await;
+        if let Err(error) = &ended {
+            state.release = Some(ReleaseState::NotEnded(super::one_line(&error.to_string())));
+            self.keep(job, &state)?;
+        }
         ended.map(|()| state)
+    }
+
+    /// Takes a suspension back without Helm and its hooks, if that gives the wanted installation.
+    pub(super) async fn resume_unchanged(
+        &self,
+        wanted: &Installation<'_>,
+        history: &[HelmRevision],
+        all: &[Value],
+    ) -> Result<bool, DriverError> {
+        let (cluster, release) = (&self.kubernetes, &wanted.release);
+        let own = Vec::from_iter(all.iter().filter(|object| release.has(object)).cloned());
+        let last = history.last().filter(|last| {
+            wanted.is_in(last) && Some(last.number) == self.recorded_revision(wanted.job)
+        });
+        let Some(last) = last.filter(|_| own.iter().any(pods::is_stopped)) else {
+            return Ok(false);
+        };
+        let record = release.record(cluster, last).await?;
+        // Only Helm creates single pods again.
+        if !manifest::of_kinds(text(&record, "/manifest"), &["Pod"]).is_empty() {
+            return Ok(false);
+        }
+        pods::resume(cluster, &own, "").await.map(|()| true)
     }
 
     async fn carry_out(
@@ -112,6 +145,7 @@ impl HelmDriver {
             (ChartCleanup::Suspend, Some(_)) => {
                 claims::protect(cluster, &release).await?;
                 pods::suspend(cluster, &release).await?;
+                claims::await_writers(cluster, &release).await?;
             }
             (ChartCleanup::Uninstall { skip_hooks, .. }, Some(last)) => {
                 claims::protect(cluster, &release).await?;

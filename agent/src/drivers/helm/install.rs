@@ -133,6 +133,11 @@ impl HelmDriver {
         self.prepare_namespace(job, &spec, release).await?;
         let all = cluster.list(pods::KINDS).await?;
         self.move_tags(&wanted, &mut notes).await?;
+        if notes.restart.as_deref().unwrap_or(NEVER) == wanted.restart
+            && self.resume_unchanged(&wanted, &history, &all).await?
+        {
+            return self.mark_running(job, &notes).await;
+        }
         let installed = self.replace(&wanted, &rest, (&notes, &history), &all).await?;
         let workloads = manifest::of_kinds(&installed, &WORKLOAD_KINDS);
         let expected =
@@ -150,6 +155,7 @@ impl HelmDriver {
             crashes: None,
             adopted: notes.adopted,
             images: notes.images,
+            claims: Some(claims::named_in(&installed)),
             started_with: self.notes(job).started_with,
         };
         // A hook may have made the pods of the version before crash. Without an answer, the first look begins the count.
@@ -179,8 +185,10 @@ impl HelmDriver {
         let failed = if has_failed { self.manifest(release).await? } else { String::new() };
         let restarts = !is_first && notes.restart.as_deref().unwrap_or(NEVER) != wanted.restart;
         let mut before = Vec::from_iter(all.iter().filter(|object| release.has(object)).cloned());
-        // Hooks may need the database. But another version may have been stopped so that it never runs again.
+        // Hooks may need the database. But another version may have been stopped so that it never runs again,
+        // and after a rollback with data it would ruin the data once more.
         if before.iter().any(pods::is_stopped)
+            && !wanted.step.is_return
             && notes.chart.as_ref().is_none_or(|last| last == wanted.chart)
         {
             pods::resume(cluster, &before, "").await?;

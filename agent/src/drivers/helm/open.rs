@@ -1,7 +1,7 @@
 //! Opens the driver, for an agent that serves only a cluster or for a host that has installed its own.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{HelmDriver, Kubernetes, PullSecrets, disk};
@@ -36,8 +36,23 @@ impl HelmDriver {
         let scratch = folder.join("helm-scratch");
         guard::files::removed(fs::remove_dir_all(&scratch))
             .map_err(disk("remove temporary files"))?;
-        let (known, compared, pauses, pulls, superseded) = Default::default();
-        Ok(Self {
+        Ok(Self::of_folders(jobs, scratch, kubernetes, pull_secrets))
+    }
+
+    /// Another driver of the same jobs, which only reads them.
+    pub(super) fn beside(&self) -> Self {
+        let (kubernetes, pull_secrets) = (self.kubernetes.clone(), self.pull_secrets.clone());
+        Self::of_folders(self.jobs.clone(), self.scratch.clone(), kubernetes, pull_secrets)
+    }
+
+    fn of_folders(
+        jobs: PathBuf,
+        scratch: PathBuf,
+        kubernetes: Kubernetes,
+        pull_secrets: Arc<PullSecrets>,
+    ) -> Self {
+        let (known, compared, pauses, pulls, superseded, volumes) = Default::default();
+        Self {
             jobs,
             kubernetes,
             pull_secrets,
@@ -47,7 +62,8 @@ impl HelmDriver {
             pulls,
             superseded,
             scratch,
-        })
+            volumes,
+        }
     }
 
     /// Whether a job was prepared here.

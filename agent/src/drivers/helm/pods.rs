@@ -9,6 +9,8 @@ use crate::driver::DriverError;
 
 /// The annotation of a stopped workload, with the patch that starts it again.
 const UNDO: &str = "muster/start-with";
+/// The same for a workload that is paused for a backup.
+pub(super) const PAUSED: &str = "muster/paused-with";
 /// The annotation of pods that changes with each restart.
 pub(super) const RESTARTED: &str = "muster/restarted";
 /// A label that no node has.
@@ -49,15 +51,30 @@ pub(super) async fn suspend(
 ) -> Result<(), DriverError> {
     let all = workloads(cluster, release).await?;
     for object in all.iter().filter(|object| object["kind"] != "Pod") {
-        let Some((spec, before)) = stopped(object) else { continue };
-        let undo = object["metadata"]["annotations"][UNDO]
-            .as_str()
-            .map_or_else(|| before.to_string(), str::to_owned);
-        cluster
-            .patch(object, &json!({ "metadata": { "annotations": { UNDO: undo } }, "spec": spec }))
-            .await?;
+        stop(cluster, object, UNDO).await?;
     }
     delete_single(cluster, &all).await
+}
+
+/// Ends the pods of a workload, and notes in an annotation how to start them again.
+pub(super) async fn stop(
+    cluster: &Kubernetes,
+    object: &Value,
+    annotation: &str,
+) -> Result<(), DriverError> {
+    let Some((spec, before)) = stopped(object) else { return Ok(()) };
+    let undo = object["metadata"]["annotations"][annotation]
+        .as_str()
+        .map_or_else(|| before.to_string(), str::to_owned);
+    let patch = json!({ "metadata": { "annotations": { annotation: undo } }, "spec": spec });
+    cluster.patch(object, &patch).await
+}
+
+/// The replicas that a workload has, or had before it was stopped or paused.
+pub(super) fn replicas(object: &Value) -> i64 {
+    let undo = |name: &str| object["metadata"]["annotations"][name].as_str()?.parse::<Value>().ok();
+    let before = undo(UNDO).or_else(|| undo(PAUSED));
+    before.as_ref().unwrap_or(&object["spec"])["replicas"].as_i64().unwrap_or(1)
 }
 
 /// Deletes the pods that belong to no controller.

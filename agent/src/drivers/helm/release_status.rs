@@ -92,6 +92,15 @@ impl HelmDriver {
             return Ok(before);
         }
         let (release, mut state) = (HelmRelease::of(&spec), before.clone());
+        if self.is_paused(job) {
+            // A failed liveness probe is no crash, and the pause proves nothing for an update.
+            known.followed.remove(job);
+            let last = known.findings.get(job);
+            state.unready =
+                last.map_or(Some("paused for a backup".to_owned()), |last| last.problem.clone());
+            state.checks = Checks::Unanswered;
+            return Ok(state);
+        }
         let finding = match self.find((job, &spec), &before, &mut known).await {
             Ok(finding) => finding,
             Err(error) => {

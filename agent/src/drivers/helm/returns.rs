@@ -2,7 +2,7 @@
 
 use super::install::{HISTORY, Installation};
 use super::release::{self, HelmRelease, HelmRevision};
-use super::{HelmDriver, apply, manifest};
+use super::{HelmDriver, apply, manifest, pods};
 use crate::driver::{Cause, DriverError, JobId, JobSpec};
 
 impl HelmDriver {
@@ -18,9 +18,11 @@ impl HelmDriver {
         let before = self.manifests(release, release::live(history)).await?;
         let mut done = Err(None);
         if let Some(target) = history.iter().rfind(|revision| wanted.is_in(revision)) {
-            // A rollback hook may have the name of a Job that still runs.
+            // A rollback hook may have the name of a Job that still runs. A suspended release has no database for it, and
+            // may have its earlier data back.
             let has_hooks = history.last().is_some_and(|last| last.number > target.number)
-                && self.leftovers(release, history).await?.running.is_empty();
+                && self.leftovers(release, history).await?.running.is_empty()
+                && !pods::workloads(cluster, release).await?.iter().any(pods::is_stopped);
             done = self.roll_back((wanted.job, wanted.spec), target, has_hooks).await.map_err(Some);
             if has_hooks && done.as_ref().is_err_and(|error| !error.iter().any(is_slow)) {
                 done = self.roll_back((wanted.job, wanted.spec), target, false).await.map_err(Some);

@@ -1,0 +1,82 @@
+//! Finds the folder of the node that has a claim's files.
+
+use std::path::{Path, PathBuf};
+
+use model::ClaimObstacle;
+use serde_json::Value;
+
+use super::super::Kubernetes;
+use super::super::workloads::{identity, text};
+use crate::driver::DriverError;
+use crate::host::mounts::real_path;
+
+/// The variable of an agent in a pod with the folders of the node that the pod mounts.
+const NODE_FOLDERS: &str = "MUSTER_NODE_FOLDERS";
+const POD_LOGS: &str = "/var/log/pods";
+/// A restore must replace nothing in these folders.
+const SYSTEM: [&str; 10] =
+    ["/bin", "/boot", "/dev", "/etc", "/lib", "/proc", "/run", "/sbin", "/sys", "/usr"];
+/// Nor one that contains any of these.
+const SHARED: [&str; 5] =
+    ["/home", "/root", "/var/lib/kubelet", "/var/lib/rancher/k3s/storage", POD_LOGS];
+
+/// The folders in which the agent sees the files of a node, and may write them.
+pub(super) async fn visible(
+    cluster: &Kubernetes,
+    node: &Value,
+) -> Result<Vec<PathBuf>, DriverError> {
+    if !nix::unistd::geteuid().is_root() {
+        return Ok(Vec::new());
+    }
+    if let Some(folders) = std::env::var_os(NODE_FOLDERS) {
+        return Ok(std::env::split_paths(&folders).filter(|path| path.is_absolute()).collect());
+    }
+    let logs = Path::new(POD_LOGS);
+    if text(node, "/status/nodeInfo/bootID") != guard::files::boot_id() || !logs.is_dir() {
+        return Ok(Vec::new());
+    }
+    // A node in a container has this kernel too, but other files.
+    let running = ["get", "pods", "-A", "--field-selector=status.phase=Running", "-o", "json"];
+    let pods = cluster.items(&running, "").await?;
+    let has_logs = |pod: &Value| {
+        let ((_, namespace, name), uid) = (identity(pod), text(pod, "/metadata/uid"));
+        logs.join(format!("{namespace}_{name}_{uid}")).exists()
+    };
+    Ok(Vec::from_iter((pods.is_empty() || pods.iter().any(has_logs)).then(|| PathBuf::from("/"))))
+}
+
+/// The agent's view of the cluster's storage.
+pub(super) struct Storage<'a> {
+    pub(super) nodes: usize,
+    pub(super) visible: &'a [PathBuf],
+    /// The agent's own folder, without links.
+    pub(super) own: &'a Path,
+}
+
+impl Storage<'_> {
+    /// The folder of a claim with this PersistentVolume. It may not exist before the first pod.
+    pub(super) fn folder(&self, claim: &Value, volume: &Value) -> Result<PathBuf, ClaimObstacle> {
+        if matches!(text(claim, "/status/phase"), "" | "Pending") {
+            return Err(ClaimObstacle::Unbound);
+        }
+        let spec = &volume["spec"];
+        let is_folder = spec["volumeMode"] != "Block"
+            && matches!(text(spec, "/hostPath/type"), "" | "Directory" | "DirectoryOrCreate");
+        let path = spec["hostPath"]["path"].as_str().or(spec["local"]["path"].as_str());
+        let path = path.filter(|path| is_folder && path.starts_with('/'));
+        let path = Path::new(path.ok_or(ClaimObstacle::NotAFolder)?);
+        if self.nodes > 1 {
+            return Err(ClaimObstacle::SeveralNodes);
+        }
+        let path = real_path(path).map_err(|_| ClaimObstacle::NoAccess)?;
+        let is_inside = |folder: &Path| path.starts_with(folder);
+        if !self.visible.iter().any(|folder| is_inside(folder))
+            || path.iter().any(|part| part == "..")
+            || SYSTEM.into_iter().map(Path::new).chain([self.own]).any(is_inside)
+            || SHARED.into_iter().map(Path::new).chain([self.own]).any(|at| at.starts_with(&path))
+        {
+            return Err(ClaimObstacle::NoAccess);
+        }
+        if path.exists() && !path.is_dir() { Err(ClaimObstacle::NotAFolder) } else { Ok(path) }
+    }
+}

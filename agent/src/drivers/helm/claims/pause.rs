@@ -1,0 +1,264 @@
+//! Keeps pods from writing to claims: freezes them where the agent can, and otherwise scales their workloads to zero.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::VolumeKey;
+use serde_json::{Value, json};
+use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::super::Kubernetes;
+use super::super::pods::{self, PAUSED};
+use super::super::release::HelmRelease;
+use super::super::workloads::{Workloads, condition, identity, text};
+use super::freezer::{self, Frozen};
+use super::owners::{self, mounts, needs};
+use super::survey::{ClusterClaims, Survey};
+use crate::driver::{Cause, DriverError, JobId};
+use crate::volumes::claims::ClaimPause;
+
+/// Longest wait for pods to end, for an installation to end, and for pods to be ready again.
+const WAIT_MAX: Duration = Duration::from_secs(300);
+const POLL: Duration = Duration::from_millis(500);
+/// Probes that were due during a pause have shown in the status after this time.
+const AFTERMATH: Duration = Duration::from_secs(5);
+
+impl ClaimPause for oneshot::Sender<()> {
+    fn holds(&self) -> bool {
+        !self.is_closed()
+    }
+}
+
+/// Whether a pod may have processes.
+pub(super) fn is_active(pod: &Value) -> bool {
+    pod["kind"] == "Pod"
+        && !text(pod, "/spec/nodeName").is_empty()
+        && !matches!(text(pod, "/status/phase"), "Succeeded" | "Failed")
+}
+
+fn uid(object: &Value) -> &str {
+    text(object, "/metadata/uid")
+}
+
+fn busy(pod: &Value, why: &str) -> DriverError {
+    let message = format!("pod {} mounts a volume claim, and {why}", identity(pod).2);
+    DriverError::transient(Cause::Running, message)
+}
+
+/// Waits until those pods of a suspended release have ended that mount claims.
+pub(in crate::drivers::helm) async fn await_writers(
+    cluster: &Kubernetes,
+    release: &HelmRelease,
+) -> Result<(), DriverError> {
+    let began = Instant::now();
+    loop {
+        let all = Workloads::new(cluster.list(pods::KINDS).await?);
+        let is_writer = |pod: &&Value| is_active(pod) && owners::mounted(pod).next().is_some();
+        match all.pods_below(all.of(release)).into_iter().find(is_writer) {
+            None => return Ok(()),
+            Some(pod) if began.elapsed() > WAIT_MAX => return Err(busy(pod, "has not ended")),
+            Some(_) => {}
+        }
+        sleep(POLL * 2).await;
+    }
+}
+
+/// Starts a paused workload again, unless it has changed since it was read.
+async fn wake(cluster: &Kubernetes, workload: &Value) -> Result<(), DriverError> {
+    let Some(undo) = workload["metadata"]["annotations"][PAUSED].as_str() else { return Ok(()) };
+    let version = &workload["metadata"]["resourceVersion"];
+    let metadata = json!({ "annotations": { PAUSED: null }, "resourceVersion": version });
+    let spec = undo.parse::<Value>().unwrap_or_else(|_| json!({}));
+    cluster.patch(workload, &json!({ "metadata": metadata, "spec": spec })).await
+}
+
+/// One pause.
+struct Pause {
+    claims: Arc<ClusterClaims>,
+    keys: Vec<VolumeKey>,
+    turns: Vec<OwnedMutexGuard<()>>,
+    /// See `Memory::pauses`.
+    token: Arc<()>,
+    frozen: Frozen,
+    scaled: Vec<Value>,
+    /// The pods that cannot write, and the number of those that were ready.
+    harmless: BTreeSet<String>,
+    ready: usize,
+}
+
+impl ClusterClaims {
+    /// Waits until nothing else pauses, starts or ends a job.
+    pub(super) async fn turn(&self, job: &JobId) -> OwnedMutexGuard<()> {
+        let mut turn = Arc::default();
+        self.memory
+            .send_modify(|memory| turn = memory.turns.entry(job.clone()).or_default().clone());
+        tokio::sync::Mutex::lock_owned(turn).await
+    }
+
+    pub(super) fn is_paused(&self, job: &JobId) -> bool {
+        self.memory.borrow().pauses.get(job).is_some_and(|token| token.strong_count() > 0)
+    }
+
+    /// Lets the pods go on that an earlier agent, or a failed request, has left paused.
+    pub(super) async fn end_lost_pauses(&self, survey: &Survey) -> Result<(), DriverError> {
+        if !self.memory.borrow().has_thawed {
+            let keys = Vec::from_iter(survey.found.iter().map(|found| found.claim.key.clone()));
+            let pods = survey.objects.iter().filter(|pod| is_active(pod) && mounts_any(pod, &keys));
+            drop(Frozen(pods.filter_map(|pod| freezer::group_of(uid(pod))).collect()));
+            self.memory.send_modify(|memory| memory.has_thawed = true);
+        }
+        for chart in &survey.charts {
+            for workload in &survey.objects {
+                if chart.release.has(workload) && !self.is_paused(&chart.job) {
+                    wake(&self.driver.kubernetes, workload).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The pause lasts while the result lives, and at most `limit`.
+    pub(super) async fn begin_pause(
+        self: Arc<Self>,
+        keys: &[VolumeKey],
+        limit: Duration,
+    ) -> Result<oneshot::Sender<()>, DriverError> {
+        let survey = self.survey(None).await?;
+        let is_meant =
+            |key: &&VolumeKey| keys.iter().any(|meant| meant.id.claim() == key.id.claim());
+        let shared = survey.found.iter().map(|found| &found.claim.key).filter(is_meant);
+        let jobs = BTreeSet::from_iter(shared.filter_map(|key| Some(&survey.chart_of(key)?.job)));
+        let (frozen, scaled, harmless, turns, token) = Default::default();
+        let (claims, keys) = (self.clone(), keys.to_vec());
+        let mut pause = Pause { claims, keys, turns, token, frozen, scaled, harmless, ready: 0 };
+        for job in &jobs {
+            let late = |_| DriverError::transient(Cause::Running, "the chart is being updated");
+            pause.turns.push(timeout(WAIT_MAX, self.turn(job)).await.map_err(late)?);
+        }
+        let tokens = jobs.iter().map(|job| ((*job).clone(), Arc::downgrade(&pause.token)));
+        self.memory.send_modify(|memory| memory.pauses.extend(tokens));
+        let stopped = pause.stop(&jobs).await;
+        let (end, ended) = oneshot::channel();
+        let limit = if stopped.is_ok() { limit } else { Duration::ZERO };
+        self.runtime.spawn(async move {
+            tokio::select! {
+                _ = timeout(limit, ended) => {}
+                () = pause.until_broken() => {}
+            }
+            pause.end().await;
+        });
+        stopped.map(|()| end)
+    }
+}
+
+fn mounts_any(pod: &Value, keys: &[VolumeKey]) -> bool {
+    keys.iter().filter_map(|key| key.id.claim()).any(|claim| mounts(pod, claim))
+}
+
+impl Pause {
+    /// The pods on the node that mount the claims, also those that have ended.
+    async fn pods(&self) -> Result<Vec<Value>, DriverError> {
+        let mut all = Vec::new();
+        let claims = self.keys.iter().filter_map(|key| key.id.claim());
+        let namespaces: BTreeSet<&str> = claims.map(|(namespace, _)| namespace).collect();
+        for namespace in namespaces {
+            all.extend(self.claims.driver.kubernetes.list_in("pods", namespace).await?);
+        }
+        all.retain(|pod| !text(pod, "/spec/nodeName").is_empty() && mounts_any(pod, &self.keys));
+        Ok(all)
+    }
+
+    async fn stop(&mut self, jobs: &BTreeSet<&JobId>) -> Result<(), DriverError> {
+        let mut pods = self.pods().await?;
+        self.ready = pods.iter().filter_map(|pod| condition(pod, "Ready")).count();
+        let active = pods.iter().filter(|pod| is_active(pod));
+        let groups: Option<Vec<_>> = active.map(|pod| freezer::group_of(uid(pod))).collect();
+        if let Some(groups) = groups
+            && let Some(frozen) = Frozen::freeze(groups).await
+        {
+            self.frozen = frozen;
+        } else {
+            self.scale(jobs).await?;
+            let began = Instant::now();
+            while let Some(pod) = pods.iter().find(|pod| is_active(pod)) {
+                if began.elapsed() > WAIT_MAX {
+                    return Err(busy(pod, "has not ended"));
+                }
+                sleep(POLL).await;
+                pods = self.pods().await?;
+            }
+        }
+        self.harmless = pods.iter().map(|pod| uid(pod).to_owned()).collect();
+        Ok(())
+    }
+
+    async fn scale(&mut self, jobs: &BTreeSet<&JobId>) -> Result<(), DriverError> {
+        let (survey, cluster) = (self.claims.survey(None).await?, &self.claims.driver.kubernetes);
+        let charts = Vec::from_iter(survey.charts.iter().filter(|chart| jobs.contains(&chart.job)));
+        let claims = Vec::from_iter(self.keys.iter().filter_map(|key| survey.get(key)));
+        let workloads = Vec::from_iter(survey.objects.iter().filter(|object| {
+            object["kind"] != "Pod"
+                && charts.iter().any(|chart| chart.release.has(object))
+                && claims.iter().any(|found| needs(object, &found.object))
+        }));
+        // Nothing is stopped in vain. A suspended CronJob does not end its Jobs.
+        let all = Workloads::new(survey.objects.clone());
+        let ending =
+            all.pods_below(workloads.iter().copied().filter(|one| one["kind"] != "CronJob"));
+        let mut writers =
+            survey.objects.iter().filter(|pod| is_active(pod) && mounts_any(pod, &self.keys));
+        if let Some(pod) = writers.find(|pod| !ending.contains(pod)) {
+            return Err(busy(pod, "can be neither frozen nor scaled to zero"));
+        }
+        for chart in charts {
+            // With `whenScaled: Delete`, the claims would go with the pods.
+            super::protect(cluster, &chart.release).await?;
+        }
+        for workload in workloads {
+            self.scaled.push(workload.clone());
+            pods::stop(cluster, workload, PAUSED).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns when something may write. A pod is listed well before its first process starts.
+    async fn until_broken(&self) {
+        let is_harmless = |pod: &Value| self.harmless.contains(uid(pod));
+        while self.pods().await.is_ok_and(|pods| pods.iter().all(is_harmless))
+            && self.frozen.is_still()
+        {
+            sleep(POLL).await;
+        }
+    }
+
+    async fn end(mut self) {
+        self.frozen = Frozen::default();
+        let cluster = &self.claims.driver.kubernetes;
+        for workload in &self.scaled {
+            let (kind, namespace, name) = identity(workload);
+            let woken =
+                match cluster.json(&["get", kind, name, "-n", namespace, "-o", "json"]).await {
+                    Ok(now) => wake(cluster, &now).await,
+                    Err(error) => Err(error),
+                };
+            if let Err(error) = woken {
+                tracing::warn!(name, %error, "could not start a paused workload yet");
+                self.token = Arc::default();
+                self.claims.expect_changes();
+            }
+        }
+        self.turns.clear();
+        let began = Instant::now();
+        let count =
+            |pods: Vec<Value>| pods.iter().filter_map(|pod| condition(pod, "Ready")).count();
+        while self.ready > 0 && began.elapsed() < WAIT_MAX {
+            let is_ready = self.pods().await.map(count).is_ok_and(|ready| ready >= self.ready);
+            sleep(AFTERMATH).await;
+            if is_ready {
+                return;
+            }
+        }
+    }
+}
