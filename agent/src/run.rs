@@ -349,7 +349,7 @@ impl<D: Disk> AgentLoop<D> {
         self.follow_machine();
         self.idle.follow(&self.deps.driver);
         self.follow_usage();
-        Box::pin(self.follow_pod_logs()).await;
+        self.follow_pod_logs();
         self.report_log_sinks();
         self.begin_recheck();
         Ok(wake_at.min(self.send_reports()))

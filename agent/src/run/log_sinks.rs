@@ -44,7 +44,7 @@ impl<D: Disk> AgentLoop<D> {
     }
 
     /// Copies the output of the releases that a sink wants.
-    pub(super) async fn follow_pod_logs(&mut self) {
+    pub(super) fn follow_pod_logs(&mut self) {
         if self.deps.driver.pods().is_none() {
             return;
         }
@@ -56,9 +56,8 @@ impl<D: Disk> AgentLoop<D> {
             let since = self.log_sinks.wanted_since(&key.deployment).filter(|_| is_own_chart);
             let Some(since) = since else { continue };
             let Some(job) = naming::job_id(key) else { continue };
-            // An agent in a new pod finds its releases before it has the values for their masks.
-            let (secrets, images) = (&self.executor.secrets, &*self.executor.images);
-            if self.log_sinks.pods.has(&job) || secrets.keep_for_log(&job, workload, images).await {
+            // A copy would outlast the knowledge that its mask is incomplete.
+            if self.log_sinks.pods.has(&job) || self.executor.secrets.mask_of(&job).is_some() {
                 let version = workload.version.clone();
                 wanted.insert(job, WantedRelease { key: key.clone(), version, since });
             }

@@ -14,7 +14,7 @@ use crate::driver::{Cause, JobId, LogStream};
 use crate::executor::failure_of_driver;
 use crate::host::cdi::cdi_edits;
 use crate::host::naming;
-use crate::logs::Masks;
+use crate::logs::{Masks, sinks::pods};
 use crate::reconcile::FailureStage;
 
 impl<D: Disk> AgentLoop<D> {
@@ -55,13 +55,15 @@ impl<D: Disk> AgentLoop<D> {
     /// a value which this host lacks.
     pub(super) async fn keep_secrets_for_logs(&self) -> Vec<JobId> {
         let mut lacking = Vec::new();
-        for key in self.found.keys() {
-            let Some(workload) = self.started_workload(key) else { continue };
+        for (key, found) in &self.found {
             let Some(job) = naming::job_id(key) else { continue };
-            let images = &*self.executor.images;
-            if !self.executor.secrets.keep_for_log(&job, workload, images).await {
-                lacking.push(job);
-            }
+            let (secrets, images) = (&self.executor.secrets, &*self.executor.images);
+            let is_known = match self.started_workload(key) {
+                Some(workload) => secrets.keep_for_log(&job, workload, images).await,
+                // An agent in a new pod finds its releases before it has their orders.
+                None => found.release.is_none(),
+            };
+            lacking.extend((!is_known).then_some(job));
         }
         lacking
     }
@@ -69,22 +71,16 @@ impl<D: Disk> AgentLoop<D> {
     /// Forgets the values that were kept for logs which are deleted.
     async fn forget_secrets_of_logs(&self) {
         let mut jobs = self.executor.secrets.masked_logs();
-        for (key, _) in self.log.state().jobs() {
+        for key in self.log.state().jobs().map(|(key, _)| key).chain(self.found.keys()) {
             jobs.remove(naming::job_id(key).as_ref().map_or("", JobId::as_str));
         }
         for job in jobs {
-            let Some(former) = JobId::new(job.as_str()).ok().and_then(|job| naming::former(&job))
-            else {
-                continue;
-            };
+            let Ok(id) = JobId::new(job.as_str()) else { continue };
+            let Some(former) = naming::former(&id) else { continue };
             let ends = self.deps.driver.log_ends(&former, LogStream::Stdout).await;
-            let has_pod_logs = || {
-                self.deps.driver.pods().is_some()
-                    && JobId::new(job.as_str()).is_ok_and(|job| {
-                        crate::logs::sinks::pods::has_logs(&self.config.data, &job)
-                    })
-            };
-            if ends.is_err_and(|error| error.cause() == Cause::Unknown) && !has_pod_logs() {
+            if ends.is_err_and(|error| error.cause() == Cause::Unknown)
+                && !(self.deps.driver.pods().is_some() && pods::has_logs(&self.config.data, &id))
+            {
                 self.executor.secrets.forget_log(&job).await;
             }
         }
@@ -155,6 +151,10 @@ impl<D: Disk> AgentLoop<D> {
         let mut named: BTreeSet<_> = named.collect();
         named.extend(logins.iter().map(|(name, key)| (name.as_str(), key.as_str(), NEWEST)));
         self.executor.secrets.retain(&named).await;
+        if self.deps.driver.pods().is_some() {
+            // The values for a release that was found may have come before its order.
+            Box::pin(self.keep_secrets_for_logs()).await;
+        }
         Box::pin(self.forget_secrets_of_logs()).await;
     }
 }
