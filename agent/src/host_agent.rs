@@ -135,10 +135,7 @@ async fn run(
     let (driver, backups) = match kubernetes.clone() {
         Some(cluster) => {
             let secrets = drivers::pull_secrets(&config, &cluster, &certificate);
-            if let Some(kept) = kept {
-                // Dropping the set ends it.
-                keeping.spawn(kept.run(secrets.clone()));
-            }
+            drop(kept.clone().map(|kept| keeping.spawn(kept.run(secrets.clone()))));
             drivers::of_cluster(&config, cluster, secrets, &certificate).await?
         }
         None => {
@@ -152,9 +149,8 @@ async fn run(
     };
     let (driver, local) = drivers::with_charts(&config, driver, &backups, &certificate)?;
     install_next_identity(&disk, &*driver, &config).await?;
-    let addresses = known_addresses(&disk, &config).await;
     let wire = (enrol::time_of(&clock), config.wire);
-    let known = (addresses, config.session.servers_max);
+    let known = (known_addresses(&disk, &config).await, config.session.servers_max);
     let control_nodes = Arc::new(ControlNodePool::new(tcp.clone(), &certificate, wire, known)?);
     let images = Arc::new(StoredImages::open(disk.clone(), &config, control_nodes.clone()).await?);
     keeping.spawn(mirror::run(images.clone(), config.mirror(), kubernetes, local.clone()));
@@ -169,7 +165,12 @@ async fn run(
         entropy,
     };
     let parts = (driver, images, local);
-    Box::pin(run_identities((renewal, last_peer), parts, backups, until)).await
+    let handover = Box::pin(run_identities((renewal, last_peer), parts, backups, until)).await?;
+    if let Some(kept) = kept {
+        keeping.shutdown().await;
+        Box::pin(kept.finish()).await;
+    }
+    Ok(handover)
 }
 
 /// Runs the agent under its current identity, and again under each new one after it rejoined.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use guard::files::{SPEC, STATE};
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::AgentConfig;
 use crate::driver::{Cause, DriverError};
@@ -23,11 +23,16 @@ use crate::host::naming::{LOG_SINKS, SENT};
 
 /// Time between two looks at the files.
 const EVERY: Duration = Duration::from_secs(2);
+/// The progress of log sinks changes all the time, so by itself it is stored only this often.
+const PROGRESS_EVERY: Duration = Duration::from_secs(60);
+/// Longest wait for the last write. Kubernetes gives a pod 30 s to end.
+const LAST_WRITE_MAX: Duration = Duration::from_secs(10);
 
 /// The files by their paths in the agent's folder.
 type Files = BTreeMap<String, String>;
 
 /// The Secret of one agent.
+#[derive(Clone)]
 pub(crate) struct StateSecret {
     kubernetes: Kubernetes,
     namespace: String,
@@ -77,12 +82,13 @@ impl StateSecret {
 
     /// Stores the files whenever they change, until dropped.
     pub(crate) async fn run(self, pull_secrets: Arc<PullSecrets>) {
-        let mut stored = Files::new();
+        let (mut stored, mut stored_at) = (Files::new(), Instant::now());
         loop {
             let files = read(&self.data);
-            if files != stored {
+            let is_due = stored_at.elapsed() >= PROGRESS_EVERY;
+            if is_due && files != stored || !urgent(&files).eq(urgent(&stored)) {
                 match self.store(&files).await {
-                    Ok(()) => stored = files,
+                    Ok(()) => (stored, stored_at) = (files, Instant::now()),
                     Err(error) => tracing::warn!(%error, "could not back up the agent's files"),
                 }
             }
@@ -94,6 +100,13 @@ impl StateSecret {
         }
     }
 
+    /// Stores the files as the agent has left them.
+    pub(crate) async fn finish(&self) {
+        if !matches!(timeout(LAST_WRITE_MAX, self.store(&read(&self.data))).await, Ok(Ok(()))) {
+            tracing::warn!("could not back up the agent's files at its end");
+        }
+    }
+
     async fn store(&self, files: &Files) -> Result<(), DriverError> {
         let secret = json!({
             "apiVersion": "v1", "kind": "Secret",
@@ -102,6 +115,10 @@ impl StateSecret {
         });
         self.kubernetes.apply(&secret, "muster", true).await
     }
+}
+
+fn urgent(files: &Files) -> impl Iterator<Item = (&String, &String)> {
+    files.iter().filter(|(path, _)| !path.starts_with(LOG_SINKS))
 }
 
 /// The files to keep. One that cannot be read is left out: it is being replaced.

@@ -33,7 +33,7 @@ pub(crate) const POD_LOGS: &str = "pod-logs";
 pub(crate) const FORMER_POD_LOGS: &str = "former-pod-logs";
 /// The folder with the orders and the positions of all log sinks.
 pub(crate) const LOG_SINKS: &str = "log-sinks";
-/// The ending of a file in it with a time before which a sink has all lines of pods.
+/// The ending of a file in it with the times up to which a sink has the logs of pods.
 pub(crate) const SENT: &str = "sent";
 /// The file beside a job's logs that names them for the log sinks.
 pub(crate) const LOG_LABEL: &str = "log-label.json";

@@ -38,7 +38,6 @@ use tokio::task::JoinSet;
 
 use self::delivery::SinkFailure;
 use self::pods::PodCollectors;
-use self::positions::PositionFiles;
 use self::worker::SinkWorker;
 use super::Masks;
 use crate::config::LogForwardingConfig;
@@ -101,8 +100,6 @@ impl SinkOrder {
 struct RunningSink {
     order: watch::Sender<SinkOrder>,
     failure: watch::Receiver<Option<SinkFailure>>,
-    /// It had the older lines of pods when its task began.
-    sent_before: Timestamp,
     /// Dropping the set ends the task.
     _task: JoinSet<()>,
 }
@@ -157,12 +154,11 @@ impl LogSinks {
                 continue;
             }
             let id = order.id.clone();
-            let sent_before = PositionFiles::new(&host.data, &id, &host.boot_id).sent_before();
             let (order, orders) = watch::channel(order);
             let (problem, failure) = watch::channel(None);
             let mut task = JoinSet::new();
             task.spawn(Box::pin(SinkWorker::new(host.clone(), orders, problem).run()));
-            self.sinks.insert(id, RunningSink { order, failure, sent_before, _task: task });
+            self.sinks.insert(id, RunningSink { order, failure, _task: task });
         }
     }
 
@@ -189,8 +185,7 @@ impl LogSinks {
         let since = |sink: &RunningSink| {
             let order = sink.order.borrow();
             let wanted = &order.sink.deployments;
-            (wanted.is_empty() || wanted.contains(deployment))
-                .then_some(order.created_at.max(sink.sent_before))
+            (wanted.is_empty() || wanted.contains(deployment)).then_some(order.created_at)
         };
         self.sinks.values().filter_map(since).min()
     }

@@ -76,6 +76,8 @@ pub(super) struct Batch {
     pub(super) is_full: bool,
     /// The positions after it, by log and stream.
     pub(super) ends: BTreeMap<(String, usize), Offset>,
+    /// The time of its last line of each pod's log.
+    pub(super) pod_times: BTreeMap<String, u64>,
     /// The logs whose loss it reports.
     pub(super) lost: Vec<String>,
 }

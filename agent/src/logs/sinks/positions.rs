@@ -9,9 +9,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use guard::files::{read_json, write_json};
+use guard::files::{read_json, write_json, write_json_volatile};
 use guard::logs::stem;
-use model::{JobKey, Name, Timestamp};
+use model::{JobKey, Name};
 use serde::{Deserialize, Serialize};
 
 use super::label::{Offset, STREAMS};
@@ -19,9 +19,6 @@ use crate::host::naming::{
     self, FORMER_LOGS, FORMER_POD_LOGS, JOBS, LOG_LABEL, LOG_SINKS, POD_LOGS, SENT,
 };
 use crate::host_files::load;
-
-/// The time before which a sink has all lines of pods lags by this much, and advances in steps of it.
-const SENT_STEP_MS: u64 = 180_000;
 
 /// The state of a log for one sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +42,9 @@ pub(super) struct Cursor {
     /// The name of the folder, for the log of a pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) pod_folder: Option<String>,
+    /// The time of the last line that the sink has confirmed.
+    #[serde(default)]
+    pub(super) sent_ms: u64,
 }
 
 /// The progress of one sink.
@@ -94,23 +94,16 @@ impl PositionFiles {
         file.set_len(text.len() as u64)
     }
 
-    /// The time of [`note_sent`](Self::note_sent), if the exact positions are lost. Otherwise 0.
-    pub(super) fn sent_before(&self) -> Timestamp {
-        Timestamp(if self.path("json").exists() { 0 } else { self.sent_ms() })
+    /// The times of [`note_sent`](Self::note_sent), by the folders of pods.
+    pub(super) fn load_sent(&self) -> BTreeMap<String, u64> {
+        read_json(&self.path(SENT)).unwrap_or_default()
     }
 
-    fn sent_ms(&self) -> u64 {
-        read_json(&self.path(SENT)).unwrap_or(0)
-    }
-
-    /// Keeps roughly the time of the oldest unsent line. An agent in a pod takes it along to its next pod, which has no
-    /// positions, and would otherwise send all that Kubernetes has again.
-    pub(super) fn note_sent(&self, unsent_ms: u64) -> io::Result<()> {
-        let time_ms = (unsent_ms / SENT_STEP_MS).saturating_sub(1) * SENT_STEP_MS;
-        if !self.data.join(POD_LOGS).exists() || time_ms == self.sent_ms() {
-            return Ok(());
-        }
-        write_json(&self.path(SENT), &time_ms)
+    /// Keeps the progress in the logs of pods for an agent in a new pod, which copies them anew.
+    pub(super) fn note_sent(&self, positions: &Positions) -> io::Result<()> {
+        let open = positions.logs.values().filter(|cursor| cursor.state == LogState::Open);
+        let times = open.filter_map(|cursor| Some((cursor.pod_folder.as_ref()?, cursor.sent_ms)));
+        write_json_volatile(&self.path(SENT), &BTreeMap::from_iter(times))
     }
 
     /// Keeps the positions beyond a power cut.

@@ -1,6 +1,6 @@
 //! Finds the logs of this host, and collects the oldest lines that a sink does not have.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -32,23 +32,15 @@ pub(super) struct LogReader {
     masks: Masks,
     rounds: u64,
     is_unsynced: bool,
-    /// The time of the oldest unsent line at the last batch.
-    unsent_ms: Option<u64>,
+    /// By folder: the sink got the older lines from an agent in an earlier pod.
+    earlier: BTreeMap<String, u64>,
 }
 
 impl LogReader {
     pub(super) fn open(data: &Path, tenant: &Name, files: PositionFiles, masks: Masks) -> Self {
         let (data, tenant, positions) = (data.to_owned(), tenant.clone(), files.load());
-        Self {
-            data,
-            tenant,
-            files,
-            positions,
-            masks,
-            rounds: 0,
-            is_unsynced: true,
-            unsent_ms: None,
-        }
+        let earlier = if positions.logs.is_empty() { files.load_sent() } else { BTreeMap::new() };
+        Self { data, tenant, files, positions, masks, rounds: 0, is_unsynced: true, earlier }
     }
 
     /// The oldest unsent lines. They come again until [`confirm`](Self::confirm) gets them.
@@ -87,14 +79,23 @@ impl LogReader {
             let Some((_, index)) = waiting.pop_first() else { break };
             let lines = &mut streams[index];
             let Some((record, end)) = lines.take() else { break };
+            due.push(index);
+            let (label, time_ms) = (&lines.log.label, record.time_ms);
+            if let Some(cursor) = self.positions.logs.get_mut(&label.id)
+                && let Some(folder) = &cursor.pod_folder
+            {
+                if self.earlier.get(folder).is_some_and(|sent_ms| time_ms < *sent_ms) {
+                    cursor.at[lines.stream] = end;
+                    continue;
+                }
+                self.earlier.remove(folder);
+            }
             if !batch.push(record, bytes_max) {
                 break;
             }
-            batch.ends.insert((lines.log.label.id.clone(), lines.stream), end);
-            due.push(index);
+            batch.ends.insert((label.id.clone(), lines.stream), end);
+            batch.pod_times.extend(label.container.is_some().then(|| (label.id.clone(), time_ms)));
         }
-        self.unsent_ms =
-            batch.records.iter().map(|record| record.time_ms).chain([rules.now_ms]).min();
         self.add_losses(&mut batch, rules.now_ms, bytes_max);
         self.mark_sent(logs.iter().filter(|log| !unfinished.contains(log.label.id.as_str())));
         match failure {
@@ -108,11 +109,16 @@ impl LogReader {
         for ((id, stream), end) in &batch.ends {
             if let Some(cursor) = self.positions.logs.get_mut(id) {
                 cursor.at[*stream] = *end;
+                cursor.sent_ms = batch.pod_times.get(id).copied().unwrap_or_default();
             }
         }
         self.positions.logs.retain(|id, _| !batch.lost.contains(id));
         self.positions.rejected = rejected;
         self.note();
+        if !batch.pod_times.is_empty() {
+            // Without it a new pod sends more lines twice.
+            drop(self.files.note_sent(&self.positions));
+        }
     }
 
     /// Makes the positions durable, if they have changed.
@@ -121,7 +127,7 @@ impl LogReader {
             self.files.sync(&self.positions)?;
             self.is_unsynced = false;
         }
-        self.unsent_ms.map_or(Ok(()), |unsent_ms| self.files.note_sent(unsent_ms))
+        Ok(())
     }
 
     /// A full disk must not stop the forwarding, so the positions in memory count.
@@ -200,7 +206,9 @@ impl LogReader {
                 let (key, at) = (log.label.key.clone(), [begin(0)?, begin(1)?]);
                 let folder = log.dir.file_name().filter(|_| log.label.container.is_some());
                 let pod_folder = folder.map(|name| name.to_string_lossy().into_owned());
-                let cursor = Cursor { key, at, state: LogState::Open, pod_folder };
+                let sent = pod_folder.as_ref().and_then(|folder| self.earlier.get(folder));
+                let sent_ms = sent.copied().unwrap_or_default();
+                let cursor = Cursor { key, at, state: LogState::Open, pod_folder, sent_ms };
                 self.positions.logs.insert(log.label.id.clone(), cursor);
                 has_changed = true;
             }

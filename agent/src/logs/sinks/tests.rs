@@ -124,7 +124,7 @@ fn texts(batch: &Batch) -> Vec<String> {
 }
 
 #[test]
-fn lines_of_a_pod_are_masked_and_outlast_it() {
+fn lines_of_a_pod_are_masked_and_outlast_it_and_its_agent() {
     let folder = Folder::new();
     let dir = folder.data.path().join(POD_LOGS).join("shop@1.main");
     fs::create_dir_all(&dir).unwrap();
@@ -138,12 +138,17 @@ fn lines_of_a_pod_are_masked_and_outlast_it() {
     assert_eq!((source.container.as_ref(), source.stream), (Some(&container), ""));
     assert_eq!(folder.send(&mut reader), ["is ***"]);
 
-    log.append(b"last\n", CREATED_MS + 2);
+    log.append(b"second\n", CREATED_MS + 2);
+    assert_eq!(folder.send(&mut reader), ["second"]);
+    // An agent in a new pod has no positions. Further lines may have the time of the last one.
+    assert_eq!(folder.send(&mut folder.reader("second")), ["second"]);
+
+    log.append(b"last\n", CREATED_MS + 3);
     let driver: Arc<dyn crate::driver::Driver> =
         Arc::new(crate::drivers::fake::FakeHost::new().driver());
     PodCollectors::default().follow(BTreeMap::new(), &driver, folder.data.path());
     assert!(!dir.exists());
-    assert_eq!(folder.send(&mut folder.reader("first")), ["last"]);
+    assert_eq!(folder.send(&mut folder.reader("second")), ["last"]);
 }
 
 #[test]
