@@ -11,8 +11,9 @@ pub(crate) fn add_facts(cluster: Option<&KubernetesConfig>, facts: &mut Facts) {
     for folder in folders.split(':').filter(|folder| !folder.is_empty()) {
         add_component(facts, Component::IMPORTED, Component::IMPORTED_FOLDER, folder);
     }
-    if cluster.has_mirror {
-        add_component(facts, Component::IMPORTED, Component::IMPORTED_MIRROR, "");
+    let flags = std::env::var("MUSTER_IMPORT_FLAGS").unwrap_or_default();
+    let mirror = cluster.has_mirror.then_some(Component::IMPORTED_MIRROR);
+    for name in flags.split_whitespace().chain(mirror).chain([Component::IMPORTED]) {
+        add_component(facts, Component::IMPORTED, name, "");
     }
-    add_component(facts, Component::IMPORTED, Component::IMPORTED, "");
 }

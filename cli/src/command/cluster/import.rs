@@ -1,9 +1,11 @@
 //! `muster cluster import`: installs an agent in a Kubernetes cluster, which becomes a cluster with one host.
 
 mod backups;
+mod grants;
 mod image;
 mod mirror;
 
+use self::grants::Grants;
 use super::Verb;
 use crate::{
     chart::output_of,
@@ -59,9 +61,15 @@ pub struct ImportFlags {
     /// Use the network of the Kubernetes node, if its pods cannot reach the control nodes
     #[arg(long)]
     host_network: bool,
+    /// Take away what an earlier --host-network has given
+    #[arg(long, conflicts_with = "host_network")]
+    no_host_network: bool,
     /// Let the agent serve the images of packages to a cluster of one node; it gets that node's network and a folder
     #[arg(long)]
     mirror: bool,
+    /// Take away what an earlier --mirror has given
+    #[arg(long, conflicts_with = "mirror")]
+    no_mirror: bool,
     /// Let the agent back up the volume claims of a cluster of one node; it gets root, restic and the claims' folders.
     /// DIR adds a folder of the node; repeat for more
     #[arg(long, value_name = "DIR", value_parser = backups::folder, num_args = 0..=1, require_equals = true,
@@ -111,6 +119,12 @@ impl ImportFlags {
         Ok(String::from_utf8_lossy(&said).trim().to_owned())
     }
 
+    /// An object or a list; null if it does not exist.
+    fn get(&self, what: &[&str]) -> Result<Value, Failure> {
+        let text = self.ask(&[&["get", "--ignore-not-found", "-o", "json"], what].concat())?;
+        Ok(serde_json::from_str(&text).unwrap_or_default())
+    }
+
     fn apply(&self, objects: &Value) -> Result<(), Failure> {
         let arguments = ["apply", "--server-side", "--force-conflicts", "--field-manager=muster"];
         let mut command = self.kubectl(&[&arguments[..], &["-f", "-"]].concat());
@@ -146,9 +160,6 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
     let path = "jsonpath={.items[*].status.nodeInfo.architecture}";
     let architectures = import.ask(&["get", "nodes", "-o", path])?;
     let nodes = architectures.split_whitespace().count();
-    if import.mirror {
-        mirror::check_nodes(nodes)?;
-    }
     let path = "jsonpath={.spec.clusterIP}:{.spec.ports[0].port}";
     let api = import.ask(&["get", "service", "kubernetes", "-n", "default", "-o", path])?;
     let tenant = session.client.tenant().await?;
@@ -160,8 +171,15 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
     let earlier = number(&known["contact"]["session"]);
     // `host replace` has taken the key of its machine.
     let is_replaced = earlier > 0 && !known["agent_key"].is_string();
-    check_name(import, earlier > 0 && !is_replaced)?;
-    let folders = backups::folders(import, &known, nodes)?;
+    let present = import.get(&["deployment", AGENT, "-n", NAMESPACE])?;
+    let pod = &present["spec"]["template"]["spec"];
+    check_name(import, pod, earlier > 0 && !is_replaced)?;
+    let mut grants = Grants::earlier(pod, &known).changed_by(import);
+    if grants.mirror {
+        mirror::check_nodes(nodes)?;
+    }
+    grants.folders = backups::folders(import, grants.folders, nodes)?;
+    let folders = &grants.folders;
     let registry = RegistryClient::open(&session.client, &tenant).await?;
     let image = match &import.image {
         Some(image) => image.clone(),
@@ -173,25 +191,46 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
         ..Default::default()
     });
     let join = token::created(&session.client, kind, (None, 1)).await?.token;
-    let proxy = import.proxy.clone().or_else(|| env::var("https_proxy").ok()).unwrap_or_default();
+    let (proxy, direct) = proxy_of(import, &api)?;
     if !proxy.is_empty() {
         say(&format!(
             "the agent uses the proxy {}",
             proxy.rsplit(['@']).next().unwrap_or_default()
         ));
     }
-    import.apply(&account(&registry, (&join, &proxy), &api))?;
+    import.apply(&account(&registry, (&join, &proxy, &direct), &api))?;
     let servers = session.client.addresses();
-    import.apply(&deployment(import, &image, &folders, (&servers, registry.address())))?;
+    import.apply(&deployment(import, (&image, &proxy), &grants, (&servers, registry.address())))?;
     if !folders.is_empty() {
         say(&format!("the agent runs as root, and backs up claims in {}", folders.join(", ")));
     }
     say(&format!("installed {image} in namespace {NAMESPACE}; waiting for the agent"));
     await_agent(session, import, &host, earlier).await?;
-    if import.mirror {
+    if grants.mirror {
         say(&mirror::instructions());
     }
     Ok(())
+}
+
+fn list(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+/// The agent's `HTTPS_PROXY` and `NO_PROXY`, which kubectl and Helm read too. Without a new proxy, the present ones stay.
+fn proxy_of(import: &ImportFlags, api: &str) -> Result<(String, String), Failure> {
+    let given = import.proxy.clone().or_else(|| env::var("https_proxy").ok());
+    let template = r#"go-template={{with .data}}{{range $key, $value := .}}{{$key}}={{base64decode $value}}{{"\n"}}{{end}}{{end}}"#;
+    let secret = ["get", "secret", "muster-join", "-n", NAMESPACE, "--ignore-not-found"];
+    let kept = import.ask(&[&secret[..], &["-o", template]].concat())?;
+    let kept = |key: &str| kept.lines().find_map(|line| line.strip_prefix(key)).map(str::to_owned);
+    if given.is_none()
+        && let Some(both) = kept("proxy=").zip(kept("no-proxy="))
+    {
+        return Ok(both);
+    }
+    let direct = env::var("NO_PROXY").or_else(|_| env::var("no_proxy")).unwrap_or_default();
+    let api = api.rsplit_once(':').map_or(api, |(host, _)| host);
+    Ok((given.unwrap_or_default(), format!("{api},{direct}")))
 }
 
 /// Waits until the host has a session after the `earlier` one.
@@ -223,19 +262,9 @@ fn check_helm() -> Result<(), Failure> {
 }
 
 /// Rejects the name of another machine, and a second name for a Kubernetes cluster.
-fn check_name(import: &ImportFlags, has_machine: bool) -> Result<(), Failure> {
-    let path = "jsonpath={.spec.template.spec.containers[0].args[*]}";
-    let flags = import.ask(&[
-        "get",
-        "deployment",
-        AGENT,
-        "-n",
-        NAMESPACE,
-        "--ignore-not-found",
-        "-o",
-        path,
-    ])?;
-    let (message, remedy) = match flags.split(' ').skip_while(|word| *word != "--host").nth(1) {
+fn check_name(import: &ImportFlags, pod: &Value, has_machine: bool) -> Result<(), Failure> {
+    let flags = list(&pod["containers"][0]["args"]).filter_map(Value::as_str);
+    let (message, remedy) = match flags.skip_while(|word| *word != "--host").nth(1) {
         Some(name) if name != import.name => (
             format!("this Kubernetes cluster was imported as {name}"),
             "use that name, or remove its agent: docs/charts.md",
@@ -274,10 +303,12 @@ fn object(api: &str, kind: &str, name: &str, rest: Value) -> Value {
 }
 
 /// The agent's rights, and its way to both sides. It installs any chart, so it may do all.
-fn account(registry: &RegistryClient, (join, proxy): (&str, &str), api: &str) -> Value {
-    // kubectl and Helm read the same variables. The address of a proxy may have a password.
-    let direct = env::var("NO_PROXY").or_else(|_| env::var("no_proxy")).unwrap_or_default();
-    let direct = format!("{},{direct}", api.rsplit_once(':').map_or(api, |(host, _)| host));
+fn account(
+    registry: &RegistryClient,
+    (join, proxy, direct): (&str, &str, &str),
+    api: &str,
+) -> Value {
+    // The address of a proxy may have a password.
     let variables = json!({ "token": join, "proxy": proxy, "no-proxy": direct });
     let kubeconfig = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "here",
@@ -312,14 +343,15 @@ fn account(registry: &RegistryClient, (join, proxy): (&str, &str), api: &str) ->
 
 fn deployment(
     import: &ImportFlags,
-    image: &str,
-    folders: &[String],
+    (image, proxy): (&str, &str),
+    Grants { mirror, host_network, folders }: &Grants,
     (servers, registry): (&[&str], &str),
 ) -> Value {
     let kept = format!("{NAMESPACE}/{AGENT}");
     let mut arguments = vec!["agent", "run", "--data", "/data/agent", "--host", &import.name];
     arguments.extend(["--kubeconfig", "/etc/muster/kubeconfig"]);
     arguments.extend(["--registry", registry, "--keep-in", &kept]);
+    arguments.extend(mirror.then_some("--mirror"));
     for server in servers {
         arguments.extend(["--server", server]);
     }
@@ -329,6 +361,15 @@ fn deployment(
     });
     let mut variables = variables.to_vec();
     variables.push(json!({ "name": backups::VARIABLE, "value": folders.join(":") }));
+    // The agent reports them, so that `host replace` can print them.
+    let flags = [
+        ("host-network", *host_network),
+        ("proxy", !proxy.is_empty()),
+        ("image", import.image.is_some()),
+    ];
+    let flags =
+        Vec::from_iter(flags.into_iter().filter_map(|(flag, is_given)| is_given.then_some(flag)));
+    variables.push(json!({ "name": "MUSTER_IMPORT_FLAGS", "value": flags.join(" ") }));
     let container = json!({
         "name": "agent", "image": image, "args": arguments,
         "env": variables,
@@ -343,7 +384,7 @@ fn deployment(
         json!({ "labels": labels, "annotations": { "muster/imported": now_ms().to_string() } });
     let mut pod = json!({
         "serviceAccountName": AGENT, "imagePullSecrets": [{ "name": PULL_SECRET }],
-        "hostNetwork": import.host_network,
+        "hostNetwork": *host_network || *mirror,
         "securityContext": { "runAsUser": USER, "runAsGroup": USER, "fsGroup": USER },
         "containers": [container],
         "volumes": [
@@ -351,16 +392,13 @@ fn deployment(
             { "name": "settings", "configMap": { "name": AGENT } },
         ],
     });
-    if import.mirror || !folders.is_empty() {
+    if *mirror || !folders.is_empty() {
         // Images and copies of data have to outlast the pod. Only root keeps their owners, and gets the mirror's port.
         let path = format!("/var/lib/muster-imports/{}", import.name);
         pod["volumes"][0] =
             json!({ "name": "data", "hostPath": { "path": path, "type": "DirectoryOrCreate" } });
         pod["securityContext"] = json!({ "runAsUser": 0, "runAsGroup": 0 });
         pod["priorityClassName"] = "system-node-critical".into();
-    }
-    if import.mirror {
-        mirror::add_to(&mut pod);
     }
     if !folders.is_empty() {
         backups::add_to(&mut pod, folders);

@@ -24,13 +24,10 @@ pub(super) fn commands(
     if !has_only_charts || old.kubernetes().is_some() || spare.is_some() || keeps_name {
         return all;
     }
-    let is_imported = has_import_fact(old, Component::IMPORTED);
+    let is_imported = import_facts(old, Component::IMPORTED).next().is_some();
     // An earlier agent did not say how it was installed.
     if is_imported || old.agent.feature_level < 18 {
-        let flags =
-            [(Component::IMPORTED_FOLDER, " --backups"), (Component::IMPORTED_MIRROR, " --mirror")];
-        let given = flags.into_iter().filter(|(fact, _)| has_import_fact(old, fact));
-        let flags: String = given.map(|(_, flag)| flag).collect();
+        let flags = import_flags(old);
         all.import_command = Some(format!("muster cluster import {host} --kubeconfig FILE{flags}"));
     }
     if !is_imported {
@@ -43,6 +40,22 @@ pub(super) fn commands(
     all
 }
 
-fn has_import_fact(host: &Host, name: &str) -> bool {
-    host.facts.components.iter().any(|part| part.kind == Component::IMPORTED && part.name == name)
+fn import_facts<'a>(host: &'a Host, name: &'a str) -> impl Iterator<Item = &'a Component> {
+    let all = host.facts.components.iter();
+    all.filter(move |part| part.kind == Component::IMPORTED && part.name == name)
+}
+
+/// People paste these into a shell, so only a plain path is taken from the agent. The import finds the other folders itself.
+fn import_flags(host: &Host) -> String {
+    let mut all = String::new();
+    for flag in [Component::IMPORTED_MIRROR, "host-network", "proxy URL", "image IMAGE"] {
+        let name = flag.split_once(' ').map_or(flag, |(name, _)| name);
+        all.extend(import_facts(host, name).next().map(|_| format!(" --{flag}")));
+    }
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-".contains(letter);
+    for Component { detail, .. } in import_facts(host, Component::IMPORTED_FOLDER) {
+        all.push_str(" --backups");
+        all.extend(detail.chars().all(is_plain).then(|| format!("={detail}")));
+    }
+    all
 }

@@ -1,11 +1,10 @@
 //! `muster cluster import --backups`: the agent gets the node's folders with the volume claims, at their own paths.
 
-use super::{AGENT, ImportFlags, NAMESPACE};
+use super::{ImportFlags, list};
 use crate::{
     failure::Failure,
     render::{say, visible},
 };
-use model::Component;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, path::Path};
 
@@ -37,28 +36,12 @@ pub(super) fn folder(text: &str) -> Result<String, String> {
     Ok(folder)
 }
 
-/// The folders to mount; none without backups. Those of the present agent stay, or else those of a replaced `host`.
+/// The folders to mount: the named ones and the cluster's own, or none without backups.
 pub(super) fn folders(
     import: &ImportFlags,
-    host: &Value,
+    mut all: Vec<String>,
     nodes: usize,
 ) -> Result<Vec<String>, Failure> {
-    if import.no_backups {
-        return Ok(Vec::new());
-    }
-    let path = format!(
-        "jsonpath={{.metadata.name}}:{{.spec.template.spec.containers[0].env[?(@.name==\"{VARIABLE}\")].value}}"
-    );
-    let present = ["get", "deployment", AGENT, "-n", NAMESPACE, "--ignore-not-found", "-o", &path];
-    let present = import.ask(&present)?;
-    let mut all = import.backups.clone();
-    if present.is_empty() {
-        let facts = list(&host["facts"]["components"]).filter(|fact| {
-            fact["kind"] == Component::IMPORTED && fact["name"] == Component::IMPORTED_FOLDER
-        });
-        all.extend(facts.filter_map(|fact| fact["detail"].as_str()).map(str::to_owned));
-    }
-    all.extend(present.split(':').filter(|part| part.starts_with('/')).map(str::to_owned));
     if all.is_empty() {
         return Ok(all);
     }
@@ -68,19 +51,11 @@ pub(super) fn folders(
             "give --no-backups instead of --backups, and save the claims with another tool";
         return Err(Failure::usage(message, remedy).at("backups"));
     }
-    let read = |arguments: &[&str]| {
-        let text = import.ask(&[arguments, &["-o", "json"]].concat())?;
-        Ok::<Value, Failure>(serde_json::from_str(&text).unwrap_or_default())
-    };
-    let settings =
-        read(&["get", "configmaps", "-A", "--field-selector=metadata.name=local-path-config"])?;
-    all.extend(of_cluster(&settings, &read(&["get", "persistentvolumes"])?));
+    let selector = "--field-selector=metadata.name=local-path-config";
+    let settings = import.get(&["configmaps", "-A", selector])?;
+    all.extend(of_cluster(&settings, &import.get(&["persistentvolumes"])?));
     all.push(K3S.to_owned());
     Ok(outermost(all))
-}
-
-fn list(array: &Value) -> impl Iterator<Item = &Value> {
-    array.as_array().into_iter().flatten()
 }
 
 /// The folders in the settings of local-path provisioners, and those of persistent volumes.

@@ -2,7 +2,6 @@
 
 use crate::failure::Failure;
 use artifact::chart::pods::MIRROR;
-use serde_json::Value;
 
 pub(super) fn check_nodes(nodes: usize) -> Result<(), Failure> {
     if nodes == 1 {
@@ -10,15 +9,8 @@ pub(super) fn check_nodes(nodes: usize) -> Result<(), Failure> {
     }
     let message =
         format!("the mirror serves only the agent's own node, but the cluster has {nodes}");
-    Err(Failure::usage(message, "omit --mirror, so that the pods pull from their registries")
+    Err(Failure::usage(message, "give --no-mirror, so that the pods pull from their registries")
         .at("mirror"))
-}
-
-pub(super) fn add_to(pod: &mut Value) {
-    pod["hostNetwork"] = true.into();
-    if let Some(arguments) = pod["containers"][0]["args"].as_array_mut() {
-        arguments.push("--mirror".into());
-    }
 }
 
 pub(super) fn instructions() -> String {
