@@ -13,6 +13,8 @@ use crate::machine::HostKubernetes;
 
 /// Pause after an attempt. The API server may be starting, or the disk may still be full.
 const PAUSE: Duration = Duration::from_secs(10);
+/// Each attempt creates pods, and containerd may never have been told about the mirror.
+const PAUSE_MAX: Duration = Duration::from_secs(120);
 
 /// Runs until it is dropped, if there is a mirror.
 pub(super) async fn run(
@@ -32,9 +34,11 @@ pub(super) async fn run(
 async fn keep_restoring(images: &StoredImages<RealDisk>, cluster: &Kubernetes) {
     loop {
         images.layer_missed().await;
+        let mut pause = PAUSE;
         while let Err(error) = restore_images(cluster, &images.served().await).await {
             tracing::info!(%error, "could not bring back the images of pods yet");
-            sleep(PAUSE).await;
+            sleep(pause).await;
+            pause = PAUSE_MAX.min(pause * 2);
         }
         sleep(PAUSE).await;
     }
