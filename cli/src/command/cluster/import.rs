@@ -23,7 +23,6 @@ use crate::{
 use api::v1;
 use serde_json::{Value, json};
 use std::{
-    env,
     io::Write,
     path::PathBuf,
     process::{Command, Stdio},
@@ -191,7 +190,7 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
         ..Default::default()
     });
     let join = token::created(&session.client, kind, (None, 1)).await?.token;
-    let (proxy, direct) = proxy_of(import, &api)?;
+    let (proxy, direct) = grants::proxy_of(import, &api)?;
     if !proxy.is_empty() {
         say(&format!(
             "the agent uses the proxy {}",
@@ -214,23 +213,6 @@ pub(super) async fn install(session: &Session, import: &ImportFlags) -> Result<(
 
 fn list(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()
-}
-
-/// The agent's `HTTPS_PROXY` and `NO_PROXY`, which kubectl and Helm read too. Without a new proxy, the present ones stay.
-fn proxy_of(import: &ImportFlags, api: &str) -> Result<(String, String), Failure> {
-    let given = import.proxy.clone().or_else(|| env::var("https_proxy").ok());
-    let template = r#"go-template={{with .data}}{{range $key, $value := .}}{{$key}}={{base64decode $value}}{{"\n"}}{{end}}{{end}}"#;
-    let secret = ["get", "secret", "muster-join", "-n", NAMESPACE, "--ignore-not-found"];
-    let kept = import.ask(&[&secret[..], &["-o", template]].concat())?;
-    let kept = |key: &str| kept.lines().find_map(|line| line.strip_prefix(key)).map(str::to_owned);
-    if given.is_none()
-        && let Some(both) = kept("proxy=").zip(kept("no-proxy="))
-    {
-        return Ok(both);
-    }
-    let direct = env::var("NO_PROXY").or_else(|_| env::var("no_proxy")).unwrap_or_default();
-    let api = api.rsplit_once(':').map_or(api, |(host, _)| host);
-    Ok((given.unwrap_or_default(), format!("{api},{direct}")))
 }
 
 /// Waits until the host has a session after the `earlier` one.
@@ -362,13 +344,9 @@ fn deployment(
     let mut variables = variables.to_vec();
     variables.push(json!({ "name": backups::VARIABLE, "value": folders.join(":") }));
     // The agent reports them, so that `host replace` can print them.
-    let flags = [
-        ("host-network", *host_network),
-        ("proxy", !proxy.is_empty()),
-        ("image", import.image.is_some()),
-    ];
-    let flags =
-        Vec::from_iter(flags.into_iter().filter_map(|(flag, is_given)| is_given.then_some(flag)));
+    let given = [*host_network, !proxy.is_empty(), import.image.is_some()];
+    let flags = ["host-network", "proxy", "image"].into_iter().zip(given);
+    let flags = Vec::from_iter(flags.filter_map(|(flag, is_given)| is_given.then_some(flag)));
     variables.push(json!({ "name": "MUSTER_IMPORT_FLAGS", "value": flags.join(" ") }));
     let container = json!({
         "name": "agent", "image": image, "args": arguments,

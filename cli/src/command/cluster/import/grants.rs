@@ -1,8 +1,10 @@
-//! The access to its node that the agent gets. That of an earlier import stays, unless a flag takes it away.
+//! The agent's access to its node, and its proxy. Those of an earlier import stay, unless a flag takes them away.
 
-use super::{ImportFlags, backups, list};
+use super::{ImportFlags, NAMESPACE, backups, list};
+use crate::failure::Failure;
 use model::Component;
 use serde_json::Value;
+use std::env;
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Grants {
@@ -43,6 +45,23 @@ impl Grants {
         self.folders.extend_from_slice(&import.backups);
         self
     }
+}
+
+/// The agent's `HTTPS_PROXY` and `NO_PROXY`, which kubectl and Helm read too. Without a new proxy, the present ones stay.
+pub(super) fn proxy_of(import: &ImportFlags, api: &str) -> Result<(String, String), Failure> {
+    let given = import.proxy.clone().or_else(|| env::var("https_proxy").ok());
+    let template = r#"go-template={{with .data}}{{range $key, $value := .}}{{$key}}={{base64decode $value}}{{"\n"}}{{end}}{{end}}"#;
+    let secret = ["get", "secret", "muster-join", "-n", NAMESPACE, "--ignore-not-found"];
+    let kept = import.ask(&[&secret[..], &["-o", template]].concat())?;
+    let kept = |key: &str| kept.lines().find_map(|line| line.strip_prefix(key)).map(str::to_owned);
+    if given.is_none()
+        && let Some(both) = kept("proxy=").zip(kept("no-proxy="))
+    {
+        return Ok(both);
+    }
+    let direct = env::var("NO_PROXY").or_else(|_| env::var("no_proxy")).unwrap_or_default();
+    let api = api.rsplit_once(':').map_or(api, |(host, _)| host);
+    Ok((given.unwrap_or_default(), format!("{api},{direct}")))
 }
 
 #[cfg(test)]
