@@ -200,8 +200,7 @@ pub fn host_silent(message: &str) -> Status {
     certain(Code::Unavailable, reason::HOST_NOT_CONNECTED, message, remedy, None)
 }
 
-/// UNAVAILABLE `HOST_NOT_CONNECTED`: the agent disconnected, but its lease has not ended, so the host still
-/// counts as in contact.
+/// UNAVAILABLE `HOST_NOT_CONNECTED`: the agent disconnected, but its host counts as in contact until its lease ends.
 pub fn host_disconnected(lost_after: std::time::Duration) -> Status {
     let message = format!(
         "the host's agent has disconnected; `muster get hosts` shows the host as LOST if the agent stays away \
