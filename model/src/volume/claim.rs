@@ -160,10 +160,11 @@ impl State {
                 || facts.has_data() && copy.is_of_deleted_host(&key.host))
     }
 
-    /// Whether an agent may give this claim up. Only an operator ends a loss or a restore.
+    /// Whether an agent may give this claim up. Only an operator ends a loss or a restore. A deletion needs its
+    /// confirmation, which also covers the copies from before updates.
     pub fn may_release_claim(&self, key: &VolumeKey) -> bool {
         self.volumes.get(key).is_some_and(|copy| {
-            copy.claim.is_some() && copy.restore.is_none() && (copy.loss.is_none() || copy.deleting)
+            copy.claim.is_some() && copy.restore.is_none() && copy.loss.is_none() && !copy.deleting
         })
     }
 

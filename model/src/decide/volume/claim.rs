@@ -76,12 +76,15 @@ impl Decision<'_> {
         }
     }
 
-    /// Keeps an agent that has forgotten its orders from installing a chart without this claim. Unlike an order to
+    /// Keeps an agent that has no order for it from installing a chart without this claim. Unlike an order to
     /// stop, no order at all leaves the release alone.
     pub(super) fn withhold_chart(&mut self, volume: &VolumeKey, running: &[&RunningCopy]) {
         let is_lost = |_: &crate::JobKey| {
             let copy = self.state.volumes.get(volume);
-            copy.is_some_and(|copy| copy.claim.is_some() && copy.is_lost())
+            copy.is_some_and(|copy| {
+                copy.claim.is_some()
+                    && matches!(*copy.doubt, Some(CopyConflict::Lost | CopyConflict::Missing))
+            })
         };
         let Some(key) = volume.job().filter(is_lost) else { return };
         let job = self.state.jobs.get(&key).filter(|_| running.iter().all(|copy| copy.key != key));

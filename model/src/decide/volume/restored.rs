@@ -105,7 +105,10 @@ impl Decision<'_> {
         let missing: Vec<VolumeKey> = missing.map(|(key, _)| key.clone()).collect();
         for key in missing {
             if self.state.is_current_copy(&key) && !self.state.is_dispensable_claim(&key) {
-                self.store_volume(key, |copy| copy.doubt.0 = Some(CopyConflict::Missing))
+                self.store_volume(key.clone(), |copy| copy.doubt.0 = Some(CopyConflict::Missing));
+                if key.job().is_some_and(|job| self.state.newer_job(&job, host).is_none()) {
+                    self.withhold_chart(&key, running);
+                }
             } else {
                 self.emit(Event::VolumeRemoved { key })
             }
