@@ -216,6 +216,9 @@ impl VolumeStore {
         from: impl Read,
     ) -> Result<Digest, VolumeError> {
         self.check_can_fill(key, replace)?;
+        if key.id.claim().is_some() {
+            self.accept_successor(key)?;
+        }
         let (new, digest) = self.unpack(key, from)?;
         let all = vec![Filling { key: key.clone(), driver, new: Some(new.0.clone()) }];
         self.exchange(all, Exchange { purpose: Purpose::Import, revision, replace }, vec![new])?;

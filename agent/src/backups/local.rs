@@ -370,7 +370,10 @@ impl LocalBackups for DiskBackups {
     ) -> BoxFuture<'a, bool> {
         async move {
             match (self.chart_of(owner, program).await, self.store.claims()) {
-                (Ok(Some(chart)), Ok(claims)) => claims.is_ready(&chart.job, &program.pod).await,
+                (Ok(Some(chart)), Ok(claims)) => {
+                    let alone = claims.seclude(&chart.job, &program.pod).await;
+                    alone.is_ok() && claims.is_ready(&chart.job, &program.pod).await
+                }
                 _ => self.job_of(owner, program).await.is_ok_and(|job| job.is_ready()),
             }
         }

@@ -106,7 +106,8 @@ impl SavedRestore {
 
     pub(super) fn follow(&mut self, order: &v1::RestoreOrder) {
         if self.id != order.id {
-            *self = Self { id: order.id, done_id: self.done_id, ..Self::default() };
+            let (done_id, holds_charts) = (self.done_id, self.holds_charts.0.into());
+            *self = Self { id: order.id, done_id, holds_charts, ..Self::default() };
         }
         self.is_ordered = true;
         if self.is_open() && self.stage == Stage::Untouched && order.step() == RestoreStep::Load {

@@ -330,6 +330,9 @@ impl<D: Disk> BackupRunner<D> {
             _ if is_damaged || error.cause == BackupCause::Disk => saved.downloads = None,
             _ => {}
         }
+        if let Some(order) = self.restores.get(key).map(|open| open.order.clone()) {
+            self.hold_charts(key, &order);
+        }
     }
 
     pub(super) fn report_restores(&mut self, out: &OutboundQueues) {

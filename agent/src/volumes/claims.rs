@@ -70,6 +70,14 @@ pub(crate) trait Claims: Send + Sync + std::fmt::Debug + 'static {
         command: &'a [String],
     ) -> BoxFuture<'a, io::Result<(JobCommand, Vec<VolumeKey>)>>;
 
+    /// Keeps the chart's workloads at zero, except that of this pod, until shortly after the result is dropped. Fails
+    /// while they have pods.
+    fn seclude<'a>(
+        &'a self,
+        job: &'a JobId,
+        pod: &'a str,
+    ) -> BoxFuture<'a, io::Result<Box<dyn ClaimPause>>>;
+
     /// Whether that pod has been ready for 10 seconds.
     fn is_ready<'a>(&'a self, job: &'a JobId, pod: &'a str) -> BoxFuture<'a, bool>;
 }
@@ -170,6 +178,12 @@ impl VolumeStore {
             None => self.unregister_claim(key)?,
         }
         Ok(claim.is_some_and(|claim| claim.facts.obstacle != Some(ClaimObstacle::Unbound)))
+    }
+
+    /// Lets an import fill the claim that Kubernetes has created in place of a lost one.
+    pub(super) fn accept_successor(&self, key: &VolumeKey) -> Result<(), VolumeError> {
+        let claim = self.ask_claims(last_answer)?.into_iter().find(|claim| claim.key == *key);
+        Ok(self.register_claim(&claim.ok_or(VolumeError::Missing)?)?)
     }
 
     pub(super) fn delete_claim(&self, key: &VolumeKey) -> Result<(), VolumeError> {

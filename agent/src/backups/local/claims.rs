@@ -21,6 +21,13 @@ pub(super) struct Chart {
     pub(super) claims: Vec<Claim>,
 }
 
+impl Chart {
+    /// Whether a restore can empty one of these claims, as it must before it loads a dump.
+    pub(super) fn can_empty_any(&self, keys: &[VolumeKey]) -> bool {
+        self.claims.iter().any(|claim| claim.folder.is_some() && keys.contains(&claim.key))
+    }
+}
+
 /// Reads the definitions beside these archives.
 pub(super) fn definitions_in(archives: &[LocalArchive]) -> Result<Definitions, BackupError> {
     let mut all = Definitions::new();

@@ -87,6 +87,10 @@ fn failed(message: impl Into<String>) -> BackupError {
     BackupError::new(BackupCause::Command, message)
 }
 
+fn not_running(error: &io::Error) -> BackupError {
+    BackupError::new(BackupCause::NotRunning, error.to_string())
+}
+
 impl DiskBackups {
     /// The first job of the program's application.
     pub(super) async fn job_of(
@@ -179,6 +183,13 @@ impl DiskBackups {
             let mut nowhere = tokio::io::sink();
             Ok(tokio::try_join!(write, tokio::io::copy(&mut output, &mut nowhere))?.0)
         };
+        let _alone = match self.chart_of(owner, program).await? {
+            Some(chart) => {
+                let alone = self.store.claims()?.seclude(&chart.job, &program.pod).await;
+                Some(alone.map_err(|error| not_running(&error))?)
+            }
+            None => None,
+        };
         let server = self.execute(owner, ("load", program), send).await?;
         // The command may not have synced its files, and the download is deleted next.
         let folders = match server {
@@ -205,11 +216,16 @@ impl DiskBackups {
         if let Some(chart) = self.chart_of(owner, program).await? {
             let claims = self.store.claims()?;
             return match claims.exec(&chart.job, &program.pod, &program.command).await {
-                Ok((command, mounted)) => Ok((command, Server::Pod(mounted))),
+                Ok((command, mounted)) if chart.can_empty_any(&mounted) => {
+                    Ok((command, Server::Pod(mounted)))
+                }
+                Ok(_) => Err(failed(
+                    "no restore could load a dump, because its pod mounts no claim that backups can have",
+                )),
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                     Err(failed(format!("{cannot_start}: {error}")))
                 }
-                Err(error) => Err(BackupError::new(BackupCause::NotRunning, error.to_string())),
+                Err(error) => Err(not_running(&error)),
             };
         }
         let job = self.job_of(owner, program).await?.user;

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::backups::BackupRunner;
 use crate::backups::journal::Key;
+use crate::backups::restore::Stage;
 
 /// After a restore a chart waits at most this long for the order of its deployment's version.
 const ORDER_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -33,7 +34,8 @@ impl<D: Disk> BackupRunner<D> {
         saved.holds_charts.0 = has_claim
             && match order.step() {
                 RestoreStep::Exchange | RestoreStep::Undo => true,
-                RestoreStep::Load => false,
+                // Its other pods must not see half of a dump.
+                RestoreStep::Load => matches!(saved.stage, Stage::Broken(_)),
                 _ => *saved.holds_charts || is_local,
             };
         self.chart_deadlines.remove(key);

@@ -7,6 +7,7 @@ mod folder;
 mod freezer;
 mod owners;
 mod pause;
+mod seclusion;
 mod survey;
 #[cfg(test)]
 mod tests;

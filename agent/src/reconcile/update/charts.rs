@@ -12,7 +12,7 @@ use crate::reconcile::{ObservedJob, ReconcileInput, ReconcilePlan};
 pub struct ChartUsers {
     /// Whether one may have pods.
     pub has_pods: bool,
-    /// Whether one is rolled back to a version that still lacks an image.
+    /// Whether one is rolled back to a version that still lacks an image or a secret.
     pub is_downloading: bool,
     /// The newest spec revision among their orders.
     pub ordered: Revision,
@@ -41,7 +41,9 @@ pub(super) fn describe_charts(input: &ReconcileInput<'_>, plan: &mut ReconcilePl
         let is_rollback = *job.update.rules.is_rollback || job.update.rules.rolls_back.is_some();
         charts.is_downloading |= is_rollback
             && !has_failed
-            && (!input.has_images(workload) || awaits_pull(input, (key, job), order));
+            && (!input.has_images(workload)
+                || input.unusable_secrets.contains_key(key)
+                || awaits_pull(input, (key, job), order));
         charts.ordered = charts.ordered.max(workload.spec_revision);
     }
 }

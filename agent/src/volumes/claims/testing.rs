@@ -13,6 +13,8 @@ pub(crate) struct Cluster {
     pub(crate) pod: Option<String>,
     /// Whether a pod starts during each pause.
     pub(crate) breaks_pauses: bool,
+    /// Whether pods beside that of the dump have yet to end.
+    pub(crate) has_clients: bool,
     pub(crate) created: u32,
 }
 
@@ -105,7 +107,10 @@ impl Claims for FakeClaims {
         Box::pin(async move {
             let (claim, piped) = (self.look()?.remove(0), std::process::Stdio::piped);
             let mut program = tokio::process::Command::new("sh");
-            program.arg("-c").args(command).current_dir(claim.folder.unwrap());
+            program
+                .arg("-c")
+                .args(command)
+                .current_dir(claim.folder.as_deref().unwrap_or(self.node.path()));
             let mut process = program.stdin(piped()).stdout(piped()).stderr(piped()).spawn()?;
             let (input, output, errors) =
                 (process.stdin.take(), process.stdout.take(), process.stderr.take());
@@ -114,6 +119,19 @@ impl Claims for FakeClaims {
             command.outputs.push((LogStream::Stdout, Box::new(output.unwrap())));
             command.outputs.push((LogStream::Stderr, Box::new(errors.unwrap())));
             Ok((command, vec![claim.key]))
+        })
+    }
+
+    fn seclude<'a>(
+        &'a self,
+        _: &'a JobId,
+        _: &'a str,
+    ) -> BoxFuture<'a, io::Result<Box<dyn ClaimPause>>> {
+        Box::pin(async move {
+            if self.cluster().has_clients {
+                return Err(io::Error::other("other pods run"));
+            }
+            Ok(Box::new(Pause(true)) as Box<dyn ClaimPause>)
         })
     }
 

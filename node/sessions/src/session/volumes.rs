@@ -103,7 +103,7 @@ impl ReportedVolumes {
         sessions: &Sessions,
         host: &HostKey,
     ) -> Option<v1::MissingTaken> {
-        let missing = std::mem::take(&mut self.missing);
+        let mut missing = std::mem::take(&mut self.missing);
         let changed_files = self.changed_files.take();
         let (claims, released) =
             (std::mem::take(&mut self.claims), std::mem::take(&mut self.released));
@@ -115,6 +115,7 @@ impl ReportedVolumes {
         propose_missing(sessions, host, &missing).await;
         // After the losses, because a claim may be the successor of a missing one.
         propose_claims(sessions, host, claims, released).await;
+        sessions.context().ledger.read(|state| missing.retain(|key| !is_lost_claim(state, key)));
         let names: Vec<String> = missing.iter().map(ToString::to_string).collect();
         (!names.is_empty()).then_some(v1::MissingTaken { names })
     }
@@ -148,6 +149,14 @@ impl ReportedVolumes {
             drop(persist(sessions, caller, Command::Volume(Box::new(report))).await);
         }
     }
+}
+
+/// Whether the agent has to go on missing a claim. Its chart keeps its order, so nothing else would keep the next
+/// installation from creating it empty. A row beside other copies outlives an accepted loss, and would be lost again.
+fn is_lost_claim(state: &State, key: &VolumeKey) -> bool {
+    key.id.claim().is_some()
+        && state.volumes.get(key).is_some_and(|copy| copy.is_lost() && !copy.deleting)
+        && state.copies_of(key.clone()).count() == 1
 }
 
 /// The volumes whose deletion was requested, and that no job uses any more.

@@ -93,8 +93,19 @@ async fn new_machine_gets_the_claim_from_its_files_or_from_a_dump() {
     let new = Site::empty();
     let request = PlaceRequest { emptied: dumped.dumped.clone(), ..restore(&dumped, 9) };
     new.local.place(&request).await.unwrap();
-    new.local.load(&request.owner, &shell("cat >rows"), &dumped.archives[0].path).await.unwrap();
+    let (load, dump) = (shell("cat >rows"), &dumped.archives[0].path);
+    new.claims.cluster().has_clients = true;
+    let early = new.local.load(&request.owner, &load, dump).await;
+    assert_eq!(early.unwrap_err().cause, BackupCause::NotRunning);
+    new.claims.cluster().has_clients = false;
+    new.local.load(&request.owner, &load, dump).await.unwrap();
     assert_eq!(new.rows(), "good");
+
+    // No restore could empty this claim.
+    old.claims.cluster().claims[0].folder = None;
+    let method = CaptureMethod::Dump(shell("echo rows"), DumpFiles::Omitted);
+    let useless = CaptureRequest { method, required: Vec::new(), ..of_claim("3") };
+    assert_eq!(old.local.capture(&useless).await.unwrap_err().cause, BackupCause::Command);
 }
 
 #[tokio::test]

@@ -165,3 +165,13 @@ fn dump_never_guesses_between_pods() {
     assert_eq!(volumes::choose(&pods, "").unwrap_err().kind(), std::io::ErrorKind::InvalidInput);
     assert_eq!(volumes::choose(&[], "db").unwrap_err().kind(), std::io::ErrorKind::Other);
 }
+
+#[test]
+fn only_the_workload_of_a_dump_runs_during_its_load() {
+    let app = object("Deployment", "shop", "shop", json!({}));
+    let db = object("StatefulSet", "shop-db", "shop", json!({ "volumeClaimTemplates": [{}] }));
+    for pod in ["", "shop-db", "shop-db-0", "statefulset/shop-db"] {
+        assert_eq!(seclusion::others(&[&app, &db], pod), [&app], "{pod}");
+    }
+    assert!(seclusion::others(&[&app, &db], "typo").is_empty());
+}

@@ -103,6 +103,7 @@ impl HelmDriver {
 
 /// The pod that a dump names, by its own name or its workload's. Without a name, it is the only one with a claim.
 pub(super) fn choose<'a>(pods: &'a [Value], wanted: &str) -> io::Result<&'a Value> {
+    let wanted = wanted.rsplit('/').next().unwrap_or(wanted);
     let is_meant = |pod: &&Value| {
         let owner = text(pod, "/metadata/ownerReferences/0/name");
         let hash = format!("-{}", text(pod, "/metadata/labels/pod-template-hash"));
@@ -241,6 +242,19 @@ impl Claims for ClusterClaims {
             let place = v1::PodContainer { pod: name, container, previous: false };
             let started = self.driver.run_in_pod(job, &place, command, None).await;
             Ok((started.map_err(io::Error::other)?, keys))
+        }
+        .boxed()
+    }
+
+    fn seclude<'a>(
+        &'a self,
+        job: &'a JobId,
+        pod: &'a str,
+    ) -> BoxFuture<'a, io::Result<Box<dyn ClaimPause>>> {
+        async move {
+            let this = self.this.upgrade().ok_or(io::ErrorKind::Interrupted)?;
+            let end = this.begin_seclusion(job, pod).await.map_err(io::Error::other)?;
+            Ok(Box::new(end) as Box<dyn ClaimPause>)
         }
         .boxed()
     }
