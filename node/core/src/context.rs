@@ -61,6 +61,8 @@ pub struct NodeContext {
     pub health: crate::health::KeptHealth,
     /// The states that limited callers read.
     pub narrowed: crate::narrowed_views::NarrowedViews,
+    /// The content that deployers have sent to this node.
+    pub receipts: crate::receipts::Receipts,
     /// Cancelled when the node stops. Long-running tasks and streams then end.
     pub stop: CancellationToken,
     /// When the node started.
@@ -77,7 +79,7 @@ pub struct NodeContext {
 
 model::thread_safe!(NodeContext: ledger clock entropy node_id cluster_id folders config last_seen
     audit peers authority actor_statuses usage health narrowed stop started_at web backups vitals
-    turns);
+    turns receipts);
 
 impl NodeContext {
     /// A supervised loop that ends when the node stops.

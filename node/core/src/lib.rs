@@ -33,6 +33,7 @@ pub mod peers;
 pub mod port;
 pub mod programs;
 pub mod raft_group;
+pub mod receipts;
 pub mod rows;
 pub mod sealed_values;
 #[cfg(any(test, feature = "testing"))]

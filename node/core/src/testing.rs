@@ -56,6 +56,7 @@ pub fn context(config: Config, state: State, clock: Arc<dyn Clock>, folder: &Pat
         actor_statuses: Default::default(),
         health: Default::default(),
         narrowed: Default::default(),
+        receipts: Default::default(),
         usage: Default::default(),
         audit: Default::default(),
         stop: Default::default(),

@@ -187,6 +187,7 @@ impl Artifacts {
         let owned = self.owned(tenant, &digest).map(|size_bytes| blob_of(digest, size_bytes));
         let mut failure = None;
         if let Some(blob) = owned
+            && operator.is_none_or(|caller| self.context().may_name((tenant, caller), blob.digest))
             && self.is_available(tenant, blob).await
         {
             let text = self.whole_content(tenant, blob).await?;

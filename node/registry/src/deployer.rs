@@ -1,9 +1,9 @@
 //! Keeps a deployer from looking up, and from copying, the images of others.
 
 use super::{Artifacts, charts::ImageLocation, pull::copied_to, upstream::UpstreamLocation};
-use artifact::Reference;
+use artifact::{Reference, content::REPOSITORY as SHIPPED};
 use consensus::Ledger;
-use model::{Caller, Deployer, Name, Repository};
+use model::{Caller, Deployer, Digest, Name, Repository};
 use node_core::grpc_status::rejected;
 use tokio::time::Instant;
 use tonic::Status;
@@ -44,6 +44,15 @@ impl Artifacts {
                 self.check_short_name(by, &reference)?;
                 match &self.pushed(tenant, &reference)[..] {
                     [] => self.check_copy(by, &reference),
+                    // All deployments share this repository. A tag stands for no content that the caller has.
+                    pushed if pushed.iter().any(|repository| repository.as_str() == SHIPPED) => {
+                        let digest = reference
+                            .digest
+                            .as_deref()
+                            .and_then(|text| text.parse::<Digest>().ok());
+                        context.check_content(by, digest.unwrap_or_default()).map_err(rejected)?;
+                        self.check_repositories(by, pushed)
+                    }
                     pushed => self.check_repositories(by, pushed),
                 }
             }

@@ -257,9 +257,7 @@ impl Artifacts {
                 for part in manifest.layers.iter().chain([&manifest.config]) {
                     let name = ContentName::Blob(named(&part.digest));
                     if uses.insert(name.clone()) {
-                        let blob = self
-                            .copy_blob(&copy.tenant, &copy.upstream, part, &copy.progress.fetched)
-                            .await?;
+                        let blob = self.copy_blob(copy, part).await?;
                         // At once: bytes without a name are removed after a while.
                         self.name(
                             (&copy.tenant, &copy.operator),
@@ -294,17 +292,13 @@ impl Artifacts {
         Ok(digest)
     }
 
-    /// Copies a blob, and counts its bytes in `bytes`.
-    async fn copy_blob(
-        &self,
-        tenant: &Name,
-        upstream: &Upstream,
-        part: &Descriptor,
-        bytes: &AtomicU64,
-    ) -> Result<Blob, Status> {
+    /// Copies a blob, and counts its bytes. A registry that only names the content of others gives a deployer nothing.
+    async fn copy_blob(&self, copy: &Copying, part: &Descriptor) -> Result<Blob, Status> {
+        let (tenant, upstream, bytes) = (&copy.tenant, &copy.upstream, &copy.progress.fetched);
         let digest = model::Digest(*part.digest.as_bytes());
         let owned = |state: &State| state.blob_size(tenant, digest);
         if let Some(size_bytes) = self.inner.context.ledger.read(owned)
+            && self.context().may_name((tenant, &copy.operator), digest)
             && self.is_available(tenant, Blob { digest, size_bytes }).await
         {
             bytes.fetch_add(size_bytes, Ordering::Relaxed);

@@ -8,7 +8,7 @@ use api::{
     limits::CHUNK_MESSAGE_BYTES_MAX,
     v1::{self, artifacts_server::Artifacts as Service},
 };
-use artifact::Digest;
+use artifact::{Digest, Hasher};
 use consensus::Ledger;
 use futures::future::Either;
 use model::Name;
@@ -46,6 +46,13 @@ fn check_id(id: &str, asked: &str) -> Result<(), Status> {
         let message = "upload_id does not match tenant and digest";
         Err(field("upload_id", message, "send the id from the response of `BeginUpload`"))
     }
+}
+
+/// Reduces an upload to the part that a deployer has sent itself.
+fn own_part(upload: v1::Upload, unproven: Option<(u64, Hasher)>) -> v1::Upload {
+    let Some((size_bytes, sent)) = unproven else { return upload };
+    let offset = upload.offset.min(sent.length_bytes());
+    v1::Upload { offset, size_bytes, finished: false, ..upload }
 }
 
 /// Whether a digest names shipped files.
@@ -107,7 +114,8 @@ impl Service for Artifacts {
         let (tenant, digest) = named(tenant, digest)?;
         self.0.check_tenant(&tenant, call.deadline).await?;
         let upload = self.0.begin_upload(&tenant, (digest, *size_bytes), call.deadline).await?;
-        Ok(Response::new(upload))
+        let unproven = self.0.unproven((&tenant, &call.caller), digest, Some(*size_bytes))?;
+        Ok(Response::new(own_part(upload, unproven)))
     }
 
     async fn resolve(
@@ -150,7 +158,9 @@ impl Service for Artifacts {
     ) -> Result<Response<v1::Upload>, Status> {
         let call = self.0.context().granted_within_limits(request).await?;
         let (tenant, digest) = named(&call.request.tenant, &call.request.digest)?;
-        Ok(Response::new(self.0.get_upload(&tenant, digest, call.deadline).await?))
+        let unproven = self.0.unproven((&tenant, &call.caller), digest, None)?;
+        let upload = self.0.get_upload(&tenant, digest, call.deadline).await?;
+        Ok(Response::new(own_part(upload, unproven)))
     }
 
     async fn write_chunk(
@@ -162,7 +172,8 @@ impl Service for Artifacts {
         let (tenant, digest) = named(&tenant, &digest)?;
         check_id(Images::item(&tenant, digest, 0)?.id.as_str(), &upload_id)?;
         let chunk = Chunk { tenant, digest, offset, data };
-        let durable_offset = self.0.write_chunk(chunk, call.deadline).await?;
+        let durable_offset =
+            Box::pin(self.0.write_chunk_of(&call.caller, chunk, call.deadline)).await?;
         Ok(Response::new(v1::WriteChunkResponse { durable_offset }))
     }
 
@@ -175,6 +186,9 @@ impl Service for Artifacts {
         let (tenant, digest) = named(tenant, digest)?;
         let item = Images::item(&tenant, digest, 0)?;
         check_id(item.id.as_str(), upload_id)?;
+        if let Some((_, sent)) = self.0.unproven((&tenant, &call.caller), digest, None)? {
+            return Err(api::status::upload_offset(sent.length_bytes()));
+        }
         let request_id = call.request_id(self.0.context(), request_id)?;
         // A publisher must not reach other registries, or use the tenant's credentials for them.
         let may_fetch =

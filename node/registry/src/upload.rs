@@ -1,11 +1,14 @@
 //! Begins and continues uploads, through any node.
+//!
+//! A deployer sends all bytes to one node, even those that are stored already: only that lets it name them.
 
 use super::{Artifacts, Item, errors, peers::UploadProgress};
 use api::v1;
-use artifact::Digest;
+use artifact::{Digest, Hasher};
 use bytes::Bytes;
 use consensus::Ledger;
-use model::{Key, Name};
+use model::{Caller, Key, Name};
+use node_core::receipts::Receipt;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tonic::Status;
@@ -56,15 +59,87 @@ impl Artifacts {
         if let Some(size_bytes) = self.available_size(tenant, &digest).await {
             return Ok(self.upload(&item, size_bytes, (size_bytes, true)));
         }
+        self.check_size(size_bytes)?;
+        self.touch(&digest);
+        self.inner.local.begin(&item).await.map_err(errors::of_store)?;
+        let sent = self.resume(&item, deadline).await?.sent;
+        Ok(self.upload(&item, size_bytes, (sent, false)))
+    }
+
+    fn check_size(&self, size_bytes: u64) -> Result<(), Status> {
         let max = self.inner.config.image_bytes_max;
         if size_bytes == 0 || size_bytes > max {
             let message = format!("an image must have 1 to {max} bytes");
             return Err(errors::field("size_bytes", &message, "state the size of the file"));
         }
-        self.touch(&digest);
-        self.inner.local.begin(&item).await.map_err(errors::of_store)?;
-        let sent = self.resume(&item, deadline).await?.sent;
-        Ok(self.upload(&item, size_bytes, (sent, false)))
+        Ok(())
+    }
+
+    /// The size of a deployer's upload, and the bytes that it has sent itself. `None` for a caller that may name the
+    /// content. With a `new_size` the upload begins if necessary.
+    pub(crate) fn unproven(
+        &self,
+        by: (&Name, &Caller),
+        digest: Digest,
+        new_size: Option<u64>,
+    ) -> Result<Option<(u64, Hasher)>, Status> {
+        let (context, digest) = (self.context(), model::Digest(*digest.as_bytes()));
+        if context.may_name(by, digest) {
+            return Ok(None);
+        }
+        if let Some(Receipt::Partial { size_bytes, sent }) =
+            context.receipts.get(by, digest, context.clock.now())
+            && new_size.is_none_or(|size| size == size_bytes)
+        {
+            return Ok(Some((size_bytes, sent)));
+        }
+        let size_bytes = new_size.ok_or_else(errors::unknown_upload)?;
+        self.check_size(size_bytes)?;
+        let receipt = Receipt::Partial { size_bytes, sent: Hasher::new() };
+        context.receipts.put(by, digest, receipt, context.clock.now());
+        Ok(Some((size_bytes, Hasher::new())))
+    }
+
+    /// [`Self::write_chunk`] for a caller. A deployer's answers are the same whether or not the content is stored.
+    pub(crate) async fn write_chunk_of(
+        &self,
+        caller: &Caller,
+        chunk: Chunk,
+        deadline: Instant,
+    ) -> Result<u64, Status> {
+        let (tenant, digest, context) = (chunk.tenant.clone(), chunk.digest, self.context());
+        let Some((size_bytes, mut sent)) = self.unproven((&tenant, caller), digest, None)? else {
+            return self.write_chunk(chunk, deadline).await;
+        };
+        if chunk.offset > sent.length_bytes() {
+            return Err(api::status::upload_offset(sent.length_bytes()));
+        }
+        self.check_chunk(
+            &Self::item(&tenant, digest, size_bytes)?,
+            chunk.offset,
+            chunk.data.len(),
+        )?;
+        if chunk.offset == sent.length_bytes() {
+            sent.update(&chunk.data);
+        }
+        let keep = |receipt: Receipt| {
+            let digest = model::Digest(*digest.as_bytes());
+            context.receipts.put((&tenant, caller), digest, receipt, context.clock.now());
+        };
+        let (length, is_complete) = (sent.length_bytes(), sent.length_bytes() == size_bytes);
+        if is_complete && sent.clone().finish() != digest {
+            keep(Receipt::Partial { size_bytes, sent: Hasher::new() });
+            return Err(errors::field(
+                "data",
+                "the bytes do not match the digest",
+                "push it again",
+            ));
+        }
+        if self.available_size(&tenant, &digest).await.is_none() {
+            self.write_chunk(chunk, deadline).await?;
+        }
+        keep(if is_complete { Receipt::Complete } else { Receipt::Partial { size_bytes, sent } });
+        Ok(length)
     }
 
     /// Returns the progress of an upload.

@@ -224,6 +224,8 @@ impl ChangeApplier {
             self.commit(call, trial, Some(own.clone())).await?;
             for content in &packed {
                 self.store_content(&own.tenant, content, (false, call.deadline)).await?;
+                let sent = model::Digest(*content.digest.as_bytes());
+                self.context.note_upload((&own.tenant, &call.caller), sent);
             }
         }
         options.warnings.extend(answer.warnings);

@@ -5,7 +5,7 @@ use api::{reason::bad_field, v1};
 use artifact::content::PackedContent;
 use consensus::Ledger;
 use manifest::ContentField;
-use model::{Blob, Command, Digest, DriverKind, Name, Rejection, rejection::Code};
+use model::{Blob, Caller, Command, Digest, DriverKind, Name, Rejection, rejection::Code};
 use node_registry::ImageDescription;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
@@ -32,6 +32,7 @@ impl ChangeApplier {
     /// Replaces the paths of contents by the digests that the client has `uploaded`. Returns the rejections.
     pub(super) fn put_contents<'a>(
         &self,
+        caller: &Caller,
         entry: &mut ManifestEntry,
         uploaded: impl Fn(&ContentField<'_>) -> Option<&'a v1::Image>,
         preview: bool,
@@ -59,7 +60,8 @@ impl ChangeApplier {
             let driver = self.context.ledger.read(|state| {
                 state.images.get(&(tenant.clone(), digest)).map(|row| row.application.driver)
             });
-            match (driver, image) {
+            let refusal = self.context.check_content((&tenant, caller), digest).err();
+            match (driver.filter(|_| refusal.is_none()), image) {
                 (Some(DriverKind::Container), _) => {}
                 (None, Some(image)) if preview => {
                     let manifest = Blob { digest, size_bytes: image.size_bytes };
@@ -70,7 +72,8 @@ impl ChangeApplier {
                 (None, None) if is_registered_by(&options.registrations, digest) => {}
                 _ => {
                     let message = format!("there is no content {digest}");
-                    rejections.push(Code::UnknownImage.reject(message).at(field.path));
+                    let rejection = refusal.unwrap_or_else(|| Code::UnknownImage.reject(message));
+                    rejections.push(rejection.at(field.path));
                 }
             }
         }

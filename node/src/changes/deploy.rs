@@ -175,7 +175,7 @@ impl ChangeApplier {
                 (name.clone(), self.named_image(&call, &tenant, name, preview).await?)
             }
             Some(Wanted::Descriptor(image)) => {
-                (String::new(), self.described_image(&tenant, image, preview)?)
+                (String::new(), self.described_image((&tenant, &call.caller), image, preview)?)
             }
             Some(Wanted::Package(package)) => {
                 let source = Source::package(package).map_err(rejected)?;
@@ -256,7 +256,9 @@ impl ChangeApplier {
         if may_store {
             let (values, how) =
                 ((&mut chart.values, &mut chart.set), (options.validate_only, call.deadline));
-            options.registrations.extend(self.store_values(tenant, values, how).await?);
+            options
+                .registrations
+                .extend(self.store_values((tenant, &call.caller), values, how).await?);
         }
         self.pin_images(call, tenant, &mut chart.images, options).await
     }

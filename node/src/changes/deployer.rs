@@ -7,7 +7,7 @@ use super::{
 use api::v1::{self, RemovalKind};
 use consensus::Ledger;
 use manifest::Kind;
-use model::{Caller, Command, Deployer, Name, Rejection, RowChange, State};
+use model::{Caller, Command, Deployer, Digest, Name, Rejection, RowChange, State};
 use node_core::{
     NodeContext,
     access::AuthorizedCall,
@@ -17,22 +17,39 @@ use node_core::{
 use tonic::Status;
 
 /// Applies a deployer's command to a fork, and judges it. After a refusal the fork is as it was.
+/// `described` is the content that a dry run has only as a stand-in.
 pub(super) fn try_on(
     context: &NodeContext,
     fork: &mut State,
     (caller, command): (&Caller, &Command),
     (time, is_rollback): (&ValidationTime, bool),
+    described: &[Digest],
 ) -> Result<Vec<RowChange>, Rejection> {
     let tenant = command.members().first().and_then(tenant_of);
     let tenant = tenant.ok_or_else(|| Deployer::refusal("kind", "make this kind of change"))?;
     let deployer = context.deployer(fork, tenant, caller);
     deployer.iter().try_for_each(|own| own.check_command(command, is_rollback))?;
+    let mut named =
+        command.members().iter().flat_map(content_of).filter(|digest| !described.contains(digest));
+    named.try_for_each(|digest| context.check_content((tenant, caller), digest))?;
     let mut after = State::clone(fork);
     let (outcome, rows) = context.try_on(&mut after, caller.clone(), command, time);
     outcome.result?;
     deployer.into_iter().try_for_each(|own| own.check_rows(&rows))?;
     *fork = after;
     Ok(rows)
+}
+
+/// The content that a command names. Only a package can, and its artifacts include shipped files and stored values.
+fn content_of(command: &Command) -> Vec<Digest> {
+    let Command::ApplyPackage { applications, catalog, .. } = command else { return Vec::new() };
+    let overrides = catalog.profiles.iter().flat_map(|profile| profile.overrides.values());
+    let values = overrides
+        .flat_map(|changes| changes.process.values.iter().chain(changes.process.set.values()));
+    let images = applications.iter().flat_map(|application| {
+        application.artifacts.values().copied().chain(application.process.further_images())
+    });
+    images.chain(values.filter_map(|text| text.parse::<Digest>().ok())).collect()
 }
 
 fn tenant_of(command: &Command) -> Option<&Name> {
@@ -164,7 +181,7 @@ impl ChangeApplier {
         // Only a rollback applies a deployment without a plan.
         let trial = move |changes: &Self| {
             let how = (&ValidationTime::default(), true);
-            match try_on(&changes.context, &mut fork, (&caller, &command), how) {
+            match try_on(&changes.context, &mut fork, (&caller, &command), how, &[]) {
                 // The state has the effect of the first try, whose answer the log repeats.
                 Err(rejection)
                     if !is_repeated || rejection.class == model::Class::PermissionDenied =>

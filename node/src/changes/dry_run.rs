@@ -10,7 +10,7 @@ use super::{
 };
 use api::{convert::schedule::DraftSchedule, json::Schema, v1};
 use manifest::{Change, Present, Target, import::compose::Inputs};
-use model::{Caller, Command, Key, Name, Outcome, Rejection, Revision, RowChange, State};
+use model::{Caller, Command, Digest, Key, Name, Outcome, Rejection, Revision, RowChange, State};
 use node_core::{NodeContext, grpc_status::rejected, validation_time::ValidationTime};
 use node_fleet::{affected, forecast, labels};
 use std::collections::BTreeSet;
@@ -34,6 +34,8 @@ pub(super) struct DryRun {
     caller: Caller,
     /// Whether the caller is only a deployer.
     pub(super) is_limited: bool,
+    /// The images that are registered only on the fork.
+    described: Vec<Digest>,
     /// The revision of the real state.
     revision: Revision,
     /// The state before the request.
@@ -63,7 +65,11 @@ impl DryRun {
         deadline: Instant,
     ) -> Result<Self, Status> {
         let (revision, time) = (state.globals.revision, ValidationTime::default());
+        let mut described = Vec::new();
         for command in registrations {
+            if let Command::RegisterImage { digest, .. } = command {
+                described.push(*digest);
+            }
             context
                 .try_on(&mut state, Caller::Node(context.node_id), command, &time)
                 .0
@@ -75,6 +81,7 @@ impl DryRun {
             context,
             caller,
             is_limited: false,
+            described,
             revision,
             before: state.clone(),
             after: state,
@@ -168,9 +175,9 @@ impl DryRun {
     }
 
     fn try_out(&mut self, command: &Command) -> Result<(), Rejection> {
-        let Self { context, after, caller, time, .. } = self;
+        let Self { context, after, caller, time, described, .. } = self;
         let rows = if self.is_limited {
-            deployer::try_on(context, after, (&*caller, command), (&*time, false))?
+            deployer::try_on(context, after, (&*caller, command), (&*time, false), described)?
         } else {
             let (outcome, rows) = context.try_on(after, caller.clone(), command, time);
             outcome.result.map(|_| rows)?

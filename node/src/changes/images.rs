@@ -8,7 +8,7 @@ use api::{
 };
 use consensus::Ledger;
 use manifest::deploy::passwords::values::{divide, is_in_value};
-use model::{Added, Blob, Class, Command, ImageParts, Name, rejection::Code};
+use model::{Added, Blob, Caller, Class, Command, ImageParts, Name, rejection::Code};
 use node_core::{access::AuthorizedCall, grpc_status, grpc_status::rejected};
 use node_registry::{Artifacts, ImageDescription};
 use std::{collections::BTreeMap, time::Duration};
@@ -45,7 +45,7 @@ impl ChangeApplier {
     ) -> Result<ResolvedImage, Status> {
         if name.starts_with("sha256:") {
             let descriptor = v1::Image { digest: name.to_owned(), ..Default::default() };
-            return self.described_image(tenant, &descriptor, false);
+            return self.described_image((tenant, &call.caller), &descriptor, false);
         }
         if name.starts_with(['.', '/']) {
             let remedy =
@@ -95,7 +95,7 @@ impl ChangeApplier {
     /// commands that would register them are returned.
     pub(super) async fn store_values(
         &self,
-        tenant: &Name,
+        (tenant, caller): (&Name, &Caller),
         (values, set): (&mut Vec<String>, &mut BTreeMap<String, String>),
         (preview, deadline): (bool, Instant),
     ) -> Result<Vec<Command>, Status> {
@@ -136,6 +136,9 @@ impl ChangeApplier {
                 .store_file(tenant, "chart-values", text.as_bytes(), (preview, deadline))
                 .await?;
             registrations.extend(registration);
+            if let Ok(sent) = digest.parse::<model::Digest>() {
+                self.context.note_upload((tenant, caller), sent);
+            }
             inline -= text.len();
             *text = digest;
         }
@@ -173,7 +176,7 @@ impl ChangeApplier {
     /// The image of a descriptor. It must be registered, unless `preview` is set.
     pub(super) fn described_image(
         &self,
-        tenant: &Name,
+        (tenant, caller): (&Name, &Caller),
         image: &v1::Image,
         preview: bool,
     ) -> Result<ResolvedImage, Status> {
@@ -186,6 +189,12 @@ impl ChangeApplier {
                 .get(&(tenant.clone(), digest))
                 .map(|row| application_to_proto(&row.application))
         });
+        // A dry run treats the image of others as one that is not uploaded yet.
+        let stored = match self.context.check_content((tenant, caller), digest) {
+            Ok(()) => stored,
+            Err(_) if preview && image.application.is_some() => None,
+            Err(refusal) => return Err(rejected(refusal)),
+        };
         let is_stored = stored.is_some();
         let application = image.application.clone().filter(|_| is_stored || preview).or(stored);
         let mut application = application.ok_or_else(|| {

@@ -87,12 +87,20 @@ impl ChangeApplier {
             let uploaded = |field: &ContentField<'_>| {
                 given.get(&(position, field.application, field.key.clone())).copied()
             };
-            rejections.extend(self.put_contents(entry, uploaded, preview, options)?);
+            rejections.extend(self.put_contents(
+                &call.caller,
+                entry,
+                uploaded,
+                preview,
+                options,
+            )?);
             let Some((tenant, fields)) = images_of(entry) else { continue };
             for ImageField { application, migration, path, text } in fields {
                 let is_main = migration.is_empty();
                 let found = match given.get(&(position, application, migration)) {
-                    Some(image) => Some(self.described_image(&tenant, image, preview)),
+                    Some(image) => {
+                        Some(self.described_image((&tenant, &call.caller), image, preview))
+                    }
                     None => resolved.get(&(tenant.clone(), text.clone())).cloned(),
                 };
                 match found {
@@ -165,9 +173,10 @@ impl ChangeApplier {
         options: &mut Options,
     ) -> Result<Option<Rejection>, Status> {
         for (values, set) in chart_values(&mut package.applications, &mut package.catalog) {
-            options
-                .registrations
-                .extend(self.store_values(tenant, (values, set), (preview, call.deadline)).await?);
+            options.registrations.extend(
+                self.store_values((tenant, &call.caller), (values, set), (preview, call.deadline))
+                    .await?,
+            );
         }
         let Some(text) = package.catalog.as_mut().map(|catalog| &mut catalog.icon) else {
             return Ok(None);

@@ -83,6 +83,7 @@ pub(super) fn node_context<F: Network, H: KvFactory>(
         actor_statuses,
         health: Default::default(),
         narrowed: Default::default(),
+        receipts: Default::default(),
         usage: Default::default(),
         audit: Default::default(),
         stop: CancellationToken::new(),

@@ -256,7 +256,18 @@ impl RegistryService {
     ) -> Result<(), RegistryError> {
         self.check_tags(access, &items).await?;
         let (tenant, repository) = (access.tenant.clone(), access.repository.clone());
-        self.decide(access, Command::PutContent { tenant, repository, items }).await
+        let sent = items.first().and_then(|(_, value)| match value {
+            ContentValue::Blob(blob) => Some(blob.digest),
+            ContentValue::Manifest(manifest) => Some(manifest.blob.digest),
+            ContentValue::Tag(_) => None,
+        });
+        let shipped = sent.filter(|_| repository.as_str() == artifact::content::REPOSITORY);
+        self.decide(access, Command::PutContent { tenant, repository, items }).await?;
+        if let Some(digest) = shipped {
+            let caller = self.context().caller_of(&access.caller)?;
+            self.context().note_upload((&access.tenant, &caller), digest);
+        }
+        Ok(())
     }
 
     async fn remove(&self, access: &Access, name: ContentName) -> Answer {

@@ -294,6 +294,7 @@ impl ControlMachine {
             actor_statuses: actors.statuses().clone(),
             health: Default::default(),
             narrowed: Default::default(),
+            receipts: Default::default(),
             usage: Default::default(),
             audit: Default::default(),
             stop: stop.clone(),

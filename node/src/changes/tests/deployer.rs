@@ -250,6 +250,8 @@ async fn deployer_of_a_chart_changes_only_its_images() {
             parts.names.extend((number >= 5).then(|| format!("docker.io/{origin}/web")));
         }
         node.decide(command).await;
+        node.context
+            .note_upload((&name("acme"), &model::Caller::Operator(name("ci"))), digest(number));
     }
     let granted = format!(
         "image: '{}', values: {{rbac: false}}, set: {{job.tag: a, mode: a}}, images: ['web:1@{}']",

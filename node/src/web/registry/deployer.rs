@@ -6,7 +6,7 @@ use super::{
 };
 use artifact::content::REPOSITORY as SHIPPED;
 use identity::Principal;
-use model::{Caller, ContentName, ContentValue, Deployer, Name, Repository, Role};
+use model::{Caller, Content, ContentName, ContentValue, Deployer, Name, Repository, Role};
 use node_core::grpc_status::rejected;
 use tonic::Status;
 
@@ -49,6 +49,14 @@ impl RegistryService {
             refusal.remedy = format!("it has {}", own.repositories_in_words());
         }
         Some(Err(rejected(refusal)))
+    }
+
+    /// Whether a manifest may have a part. Among shipped files a deployer has only those that it has sent itself.
+    pub(super) fn may_name(&self, access: &Access, part: &Content) -> bool {
+        let deployer = access.deployer.as_ref().filter(|_| access.repository.as_str() == SHIPPED);
+        deployer.zip(part.blob()).is_none_or(|(caller, blob)| {
+            self.context().may_name((&access.tenant, caller), blob.digest)
+        })
     }
 
     /// Rejects a deployer's move of a tag that another deployment uses.

@@ -196,9 +196,9 @@ impl RegistryService {
             let may_lack =
                 query.get("partial") == Some("true") && matches!(used, ContentName::Manifest(_));
             match self.find(access, used.clone()).await {
-                Ok(_) => uses.push(used),
+                Ok(part) if self.may_name(access, &part) => uses.push(used),
                 Err(_) if may_lack && !is_strict => {}
-                Err(_) => {
+                _ => {
                     let message = format!("the repository has no {used}, which the manifest names");
                     return Err(RegistryError::new(Code::ManifestBlobUnknown, message));
                 }

@@ -67,9 +67,10 @@ async fn deployer_has_only_the_repositories_of_its_deployments() {
     let shipped = pipeline.push_blob("acme/volume-content", b"file").await;
     assert_eq!(pipeline.get(&format!("/v2/acme/volume-content/blobs/{shipped}")).await.status, 404);
 
-    for image in ["shop-pay:1", "shop-pay:2", "missing:1", digests[3].as_str()] {
+    for image in ["shop-pay:1", "shop-pay:2", "missing:1"] {
         assert_eq!(deploy(&node, "pipeline", "shop", image).await, tonic::Code::PermissionDenied);
     }
+    assert_eq!(deploy(&node, "pipeline", "shop", &digests[3]).await, tonic::Code::NotFound);
     assert_eq!(deploy(&node, "pipeline", "shop", "web:4").await, tonic::Code::Ok);
 
     // An equal image in its own repository opens no other.
@@ -148,4 +149,67 @@ async fn claimed_source_ends_when_only_others_run_from_it() {
     assert_eq!(pipeline.get(path).await.status, 200);
     assert_eq!(deploy(&node, "ci", "billing", "shop-pay:1").await, tonic::Code::Ok);
     assert_eq!(pipeline.get(path).await.status, 403);
+}
+
+#[tokio::test]
+async fn deployer_names_uploaded_content_only_after_sending_it() {
+    let node = start().await;
+    node.decide(cluster("acme", "north")).await;
+    push_container(&node, ("shop", "1"), "a").await;
+    assert_eq!(deploy(&node, "ci", "shop", "shop:1").await, tonic::Code::Ok);
+    let pipeline = client(&node, "pipeline", Role::Viewer).await;
+    let limit = RoleLimit { deployments: [name("shop")].into(), ..RoleLimit::default() };
+    node.decide(Command::bind_limited(name("pipeline"), name("acme"), Role::Deployer, limit)).await;
+
+    let zip = node_core::testing::image_bytes();
+    let (digest, size_bytes) = (Digest::of(&zip).to_string(), zip.len() as u64);
+    let upload = async |caller: &str, bytes: &[u8]| {
+        let mut client =
+            v1::artifacts_client::ArtifactsClient::new(node.client(Some(operator(caller))));
+        let begin =
+            v1::BeginUploadRequest { tenant: "acme".into(), digest: digest.clone(), size_bytes };
+        let begun = client.begin_upload(begin).await.unwrap().into_inner();
+        assert_eq!((begun.offset, begun.finished), (0, false), "{caller}");
+        let (tenant, upload_id, digest) = ("acme".to_owned(), begun.id, digest.clone());
+        let finish = v1::FinishUploadRequest {
+            tenant: tenant.clone(),
+            upload_id: upload_id.clone(),
+            digest: digest.clone(),
+            request_id: String::new(),
+        };
+        let chunk = v1::WriteChunkRequest {
+            tenant,
+            upload_id,
+            digest,
+            offset: 0,
+            data: bytes.to_vec().into(),
+        };
+        (client.write_chunk(chunk).await.is_ok(), client.finish_upload(finish).await.is_ok())
+    };
+    assert_eq!(Box::pin(upload("ci", &zip)).await, (true, true));
+    assert_eq!(Box::pin(upload("pipeline", &vec![0; zip.len()])).await, (false, false));
+    assert_eq!(deploy(&node, "pipeline", "shop", &digest).await, tonic::Code::NotFound);
+    assert_eq!(Box::pin(upload("pipeline", &zip)).await, (true, true));
+    let by = (&name("acme"), &model::Caller::Operator(name("pipeline")));
+    assert!(node.context.may_name(by, digest.parse().unwrap()));
+
+    let files = push_container(&node, ("volume-content", "1"), "b").await;
+    let (reference, path) = (
+        format!("acme/volume-content@{files}"),
+        format!("/v2/acme/volume-content/manifests/{files}"),
+    );
+    let owner = client(&node, "ci", Role::Operator).await;
+    let manifest = owner.get(&path).await;
+    let config = manifest.json()["config"]["digest"].as_str().unwrap().to_owned();
+    let config_bytes = owner.get(&format!("/v2/acme/volume-content/blobs/{config}")).await.body;
+    let begin = format!("/v2/acme/volume-content/blobs/uploads/?digest={config}");
+    assert_eq!(pipeline.send(("POST", &begin), &[], config_bytes).await.status, 201);
+    for (has_layer, code) in [(false, tonic::Code::NotFound), (true, tonic::Code::Ok)] {
+        let put = pipeline
+            .send(("PUT", &path), &[("content-type", MANIFEST)], manifest.body.clone())
+            .await;
+        assert_eq!(put.status == 201, has_layer, "{:?}", put.body);
+        assert_eq!(deploy(&node, "pipeline", "shop", &reference).await, code);
+        pipeline.push_blob("acme/volume-content", b"b").await;
+    }
 }
