@@ -32,7 +32,7 @@ pub(crate) struct Claim {
 
 /// Keeps the pods of some claims from writing. Dropping it lets them go on.
 pub(crate) trait ClaimPause: Send {
-    /// Whether nothing can have written since the pause began. It blocks.
+    /// Whether nothing can have written since the pause began.
     fn holds(&self) -> bool;
 }
 

@@ -275,6 +275,9 @@ pub(super) fn say_list(session: &Session, heading: &str, rows: &[Value]) {
     if rows.len() > SHOWN {
         session.printer.say(&format!("  and {} more", rows.len() - SHOWN));
     }
+    if rows.iter().any(|row| word(&row["name"]).contains("/claim:")) {
+        session.printer.say("deleting a claim leaves the files of a Retain or host-path volume");
+    }
 }
 
 /// Lists the volumes that a command deletes, and asks. Without a terminal it needs `--yes`.

@@ -53,7 +53,8 @@ fn uninstalls(
     };
     let releases = named(jobs);
     let (code, message) = if deletes_claims {
-        ("DELETES_CLAIMS", format!("this deletes the volume claims of {releases} permanently"))
+        let how = "permanently, but not the files of Retain or host-path volumes";
+        ("DELETES_CLAIMS", format!("this deletes the volume claims of {releases} {how}"))
     } else if jobs.iter().any(has_outdated_agent) {
         let claims = "an outdated agent may delete volume claims too, unless you first run `muster host upgrade`";
         ("DELETES_CLAIMS", format!("this uninstalls {releases}, and {claims}"))

@@ -16,7 +16,7 @@ use crate::volumes::{archive, claims::ClaimPause, users::User};
 
 /// The hours without another attempt after the first, second and later pauses that were in vain.
 const REST_HOURS: [u64; 3] = [1, 48, 168];
-/// Pods may stay paused this much longer than the copy may take, for the last question to Kubernetes.
+/// Pods may stay paused this much longer than the copy may take, so that a slow copy is reported as such.
 const PODS_MARGIN_MS: u64 = 5_000;
 
 /// A long pause that has had no result.
@@ -192,7 +192,6 @@ impl DiskBackups {
             _ => Err(self.too_large(bytes)),
         };
         copy(&mut check).and_then(|()| check(0))?;
-        // This asks Kubernetes, so it is no part of each check.
         if pods.is_some_and(|pause| !pause.holds()) {
             return Err(interrupted("a pod has started during the copy"));
         }

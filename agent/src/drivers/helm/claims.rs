@@ -27,6 +27,9 @@ pub(super) use survey::ClusterClaims;
 /// The kinds that outlive their release. A namespace would take its claims with it, and a CRD all resources of its kind.
 pub(super) const KEPT_KINDS: [&str; 4] =
     ["PersistentVolumeClaim", "PersistentVolume", "Namespace", super::manifest::DEFINITION];
+/// A file in a job's folder from a restore of its claims until its next start.
+pub(super) const RESTORED: &str = "restored";
+const CLAIMS: &str = "persistentvolumeclaims";
 const DEFINITIONS: &str = "customresourcedefinitions";
 const POLICY: &str = "helm.sh/resource-policy";
 /// The labels with which a claim is found after its release is gone.
@@ -67,19 +70,10 @@ pub(super) async fn delete(
     HelmRelease { name, namespace }: &HelmRelease,
 ) -> Result<(), DriverError> {
     let selector = format!("{RELEASE}={name},{NAMESPACE}={namespace}");
-    let arguments = [
-        "delete",
-        "persistentvolumeclaims,persistentvolumes",
-        "-A",
-        "-l",
-        &selector,
-        "--wait=false",
-    ];
-    cluster.read("kubectl", &arguments, "").await?;
-    cluster
-        .read("kubectl", &["delete", DEFINITIONS, "-l", &selector, "--wait=false"], "")
-        .await
-        .map(drop)
+    let marked = ["-l", selector.as_str(), "--wait=false"];
+    let claims = [&["delete", "persistentvolumeclaims,persistentvolumes", "-A"][..], &marked];
+    cluster.read("kubectl", &claims.concat(), "").await?;
+    cluster.read("kubectl", &[&["delete", DEFINITIONS][..], &marked].concat(), "").await.map(drop)
 }
 
 /// The changes that are still missing. Those of stateful sets come first: their controller would undo the others.

@@ -44,7 +44,7 @@ impl HelmDriver {
         self.keep_notes(job, &notes)
     }
 
-    /// The workloads that have to restart, because their pods would keep earlier contents.
+    /// The workloads that have to restart, because their pods would keep earlier contents. Single pods are replaced here.
     pub(super) async fn reconfigured(
         &self,
         job: &JobId,
@@ -59,8 +59,30 @@ impl HelmDriver {
         present.retain(|(_, new)| {
             earlier.iter().any(|old| old.pods == new.pods && old.contents != new.contents)
         });
-        Ok(present.into_iter().map(|(workload, _)| workload.clone()).collect())
+        let outdated = Vec::from_iter(present.into_iter().map(|(workload, _)| workload.clone()));
+        for pod in &outdated {
+            if pod["kind"] == "Pod" {
+                let cluster = self.kubernetes.within(identity(pod).1).await?;
+                recreate(&cluster, pod, &self.manifest(release).await?).await?;
+            }
+        }
+        Ok(outdated)
     }
+}
+
+/// Replaces a single pod as Helm would create it. After an interruption, the next attempt's Helm does.
+async fn recreate(cluster: &Kubernetes, pod: &Value, installed: &str) -> Result<(), DriverError> {
+    let convert = ["create", "--dry-run=client", "--validate=false", "-f", "-", "-o", "json"];
+    let mut all = cluster.items(&convert, installed).await?;
+    let Some(new) = all.iter_mut().find(|new| identity(new) == identity(pod)) else {
+        return Ok(());
+    };
+    new["metadata"]["labels"]["app.kubernetes.io/managed-by"] = "Helm".into();
+    for name in ["meta.helm.sh/release-name", "meta.helm.sh/release-namespace"] {
+        new["metadata"]["annotations"][name] = pod["metadata"]["annotations"][name].clone();
+    }
+    pods::delete_single(cluster, std::slice::from_ref(pod)).await?;
+    cluster.apply(&*new, "helm", true).await
 }
 
 /// The workloads that read a ConfigMap or a Secret, each with its present contents.
@@ -112,10 +134,13 @@ fn sources(workload: &Value) -> Vec<Source<'_>> {
         ("ConfigMap", ["/configMapRef", "/valueFrom/configMapKeyRef", "/configMap"]),
         ("Secret", ["/secretRef", "/valueFrom/secretKeyRef", "/secret"]),
     ];
-    if !["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"].contains(&identity(workload).0) {
-        return Vec::new();
-    }
-    let pod = &workload["spec"]["template"]["spec"];
+    let pod = match identity(workload).0 {
+        "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet" => {
+            &workload["spec"]["template"]["spec"]
+        }
+        "Pod" if workload["spec"]["restartPolicy"] == "Always" => &workload["spec"],
+        _ => return Vec::new(),
+    };
     let containers = items(&pod["initContainers"]).chain(items(&pod["containers"]));
     let variables = containers
         .flat_map(|container| items(&container["envFrom"]).chain(items(&container["env"])));

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::install::Installation;
 use super::release::{GIVEN_BACK, HelmRelease, HelmRevision};
-use super::workloads::text;
+use super::workloads::{identity, text};
 use super::{HelmDriver, claims, has_release, manifest, pods};
 use crate::driver::{
     DriverError, ExitReason, GuardPhase, JobExit, JobId, JobSpec, JobState, ReleaseState,
@@ -106,8 +106,17 @@ impl HelmDriver {
             return Ok(false);
         };
         let record = release.record(cluster, last).await?;
-        // Only Helm creates single pods again.
-        if !manifest::of_kinds(text(&record, "/manifest"), &["Pod"]).is_empty() {
+        // Only Helm creates single pods again, and claims that were deleted meanwhile.
+        let needed =
+            manifest::of_kinds(text(&record, "/manifest"), &["Pod", "PersistentVolumeClaim"]);
+        let claims = cluster.list("persistentvolumeclaims").await?;
+        let exists = |object: &Value| {
+            let (kind, namespace, name) = identity(object);
+            let namespace =
+                if namespace.is_empty() { release.namespace.as_str() } else { namespace };
+            claims.iter().any(|claim| identity(claim) == (kind, namespace, name))
+        };
+        if !needed.iter().all(exists) {
             return Ok(false);
         }
         pods::resume(cluster, &own, "").await.map(|()| true)

@@ -186,8 +186,11 @@ impl HelmDriver {
         let restarts = !is_first && notes.restart.as_deref().unwrap_or(NEVER) != wanted.restart;
         let mut before = Vec::from_iter(all.iter().filter(|object| release.has(object)).cloned());
         // Hooks may need the database. But another version may have been stopped so that it never runs again,
-        // and after a rollback with data it would ruin the data once more.
+        // and after a restore it would ruin the data once more.
+        let is_other = !history.last().is_some_and(|last| wanted.is_in(last));
+        let is_harmful = is_other && self.dir(wanted.job).join(claims::RESTORED).exists();
         if before.iter().any(pods::is_stopped)
+            && !is_harmful
             && !wanted.step.is_return
             && notes.chart.as_ref().is_none_or(|last| last == wanted.chart)
         {
@@ -319,7 +322,7 @@ impl HelmDriver {
     }
 
     /// The manifest of the last revision.
-    async fn manifest(&self, release: &HelmRelease) -> Result<String, DriverError> {
+    pub(super) async fn manifest(&self, release: &HelmRelease) -> Result<String, DriverError> {
         let arguments = ["get", "manifest", &release.name, "--namespace", &release.namespace];
         Ok(String::from_utf8_lossy(&self.kubernetes.read("helm", &arguments, "").await?)
             .into_owned())

@@ -12,7 +12,7 @@ use super::super::disk;
 use super::super::workloads::{identity, text};
 use super::labelled_release;
 use super::owners::{self, OWNERS, Role};
-use super::survey::{ClusterClaims, Found, Survey, annotated};
+use super::survey::{ClusterClaims, Found, annotated};
 use crate::driver::{Cause, DriverError};
 use crate::host::mounts::check_folder;
 use crate::volumes::claims::Claim;
@@ -144,13 +144,18 @@ impl ClusterClaims {
         key: &VolumeKey,
         definition: &Definition,
     ) -> Result<Claim, DriverError> {
-        let claim_in = |survey: Survey| survey.get(key).map(|found| found.claim.clone());
         let is_bound = |claim: &Claim| claim.facts.obstacle != Some(ClaimObstacle::Unbound);
-        let (mut claim, began) = (claim_in(self.survey(None).await?), Instant::now());
-        if !claim.as_ref().is_some_and(is_bound) {
+        let survey = self.survey(None).await?;
+        if let Some(chart) = survey.chart_of(key) {
+            let note = self.driver.dir(&chart.job).join(super::RESTORED);
+            guard::files::write_json(&note, &true).map_err(disk("note the restore"))?;
+        }
+        if !survey.get(key).is_some_and(|found| is_bound(&found.claim)) {
             self.apply(key, definition).await?;
         }
+        let began = Instant::now();
         let claim = loop {
+            let claim = self.survey(None).await?.get(key).map(|found| found.claim.clone());
             if let Some(claim) = claim.filter(is_bound) {
                 break claim;
             }
@@ -159,7 +164,6 @@ impl ClusterClaims {
                 return Err(failure(format!("Kubernetes has not bound {key}: {remedy}")));
             }
             sleep(Duration::from_secs(1)).await;
-            claim = claim_in(self.survey(None).await?);
         };
         if let Some(obstacle) = claim.facts.obstacle {
             return Err(failure(format!("cannot fill {key}, because {obstacle}")));
@@ -176,10 +180,7 @@ impl ClusterClaims {
         let cluster = &self.driver.kubernetes;
         let nodes = cluster.list("nodes").await?;
         let [node] = &nodes[..] else {
-            return Err(failure(format!(
-                "cannot create {key} on a cluster of {} nodes",
-                nodes.len()
-            )));
+            return Err(failure(format!("cannot create {key} unless the cluster has one node")));
         };
         for mut object in definition.on(node) {
             let present = self.present(&object).await?;

@@ -6,7 +6,7 @@ use model::ClaimObstacle;
 use serde_json::Value;
 
 use super::super::Kubernetes;
-use super::super::workloads::{identity, text};
+use super::super::workloads::text;
 use crate::driver::DriverError;
 use crate::host::mounts::real_path;
 
@@ -20,14 +20,15 @@ const SYSTEM: [&str; 10] =
 const SHARED: [&str; 5] =
     ["/home", "/root", "/var/lib/kubelet", "/var/lib/rancher/k3s/storage", POD_LOGS];
 
-/// The folders in which the agent sees the files of a node, and may write them.
+/// The folder of a claim, or the reason why it has none.
+pub(super) type Folder = Result<PathBuf, ClaimObstacle>;
+
+/// The folders in which the agent sees the files of the only node, and may write them.
 pub(super) async fn visible(
     cluster: &Kubernetes,
-    node: &Value,
+    nodes: &[Value],
 ) -> Result<Vec<PathBuf>, DriverError> {
-    if !nix::unistd::geteuid().is_root() {
-        return Ok(Vec::new());
-    }
+    let ([node], true) = (nodes, nix::unistd::geteuid().is_root()) else { return Ok(Vec::new()) };
     if let Some(folders) = std::env::var_os(NODE_FOLDERS) {
         return Ok(std::env::split_paths(&folders).filter(|path| path.is_absolute()).collect());
     }
@@ -36,13 +37,13 @@ pub(super) async fn visible(
         return Ok(Vec::new());
     }
     // A node in a container has this kernel too, but other files.
-    let running = ["get", "pods", "-A", "--field-selector=status.phase=Running", "-o", "json"];
-    let pods = cluster.items(&running, "").await?;
-    let has_logs = |pod: &Value| {
-        let ((_, namespace, name), uid) = (identity(pod), text(pod, "/metadata/uid"));
-        logs.join(format!("{namespace}_{name}_{uid}")).exists()
-    };
-    Ok(Vec::from_iter((pods.is_empty() || pods.iter().any(has_logs)).then(|| PathBuf::from("/"))))
+    let names =
+        "jsonpath={range .items[*]}{.metadata.namespace}_{.metadata.name}_{.metadata.uid};{end}";
+    let running = ["get", "pods", "-A", "--field-selector=status.phase=Running", "-o", names];
+    let pods = cluster.read("kubectl", &running, "").await?;
+    let has_logs = |pod: &str| !pod.is_empty() && logs.join(pod).exists();
+    let is_here = pods.is_empty() || String::from_utf8_lossy(&pods).split(';').any(has_logs);
+    Ok(Vec::from_iter(is_here.then(|| PathBuf::from("/"))))
 }
 
 /// The agent's view of the cluster's storage.
@@ -55,7 +56,7 @@ pub(super) struct Storage<'a> {
 
 impl Storage<'_> {
     /// The folder of a claim with this PersistentVolume. It may not exist before the first pod.
-    pub(super) fn folder(&self, claim: &Value, volume: &Value) -> Result<PathBuf, ClaimObstacle> {
+    pub(super) fn folder(&self, claim: &Value, volume: &Value) -> Folder {
         if matches!(text(claim, "/status/phase"), "" | "Pending") {
             return Err(ClaimObstacle::Unbound);
         }

@@ -2,8 +2,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::time::Duration;
 
+use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 /// An agent in a pod has the node's groups in the first of these.
@@ -11,9 +13,13 @@ const ROOTS: [&str; 2] = ["/host/sys/fs/cgroup", "/sys/fs/cgroup"];
 /// The files that control the freezer in versions 1 and 2.
 const V1: &str = "freezer.state";
 const V2: &str = "cgroup.freeze";
+const EVENTS: &str = "cgroup.events";
 /// The kubelet may have a root of its own above `kubepods/burstable/POD`.
 const DEPTH_MAX: u32 = 6;
 const FREEZING_MAX: Duration = Duration::from_secs(5);
+/// Thaws its arguments when its input ends, which it does with the agent.
+const WATCH: &str =
+    r#"read line; for at do echo 0 >"$at/cgroup.freeze" || echo THAWED >"$at/freezer.state"; done"#;
 
 /// The group of the pod with this uid.
 pub(super) fn group_of(uid: &str) -> Option<PathBuf> {
@@ -45,18 +51,33 @@ fn children(group: &Path) -> Vec<PathBuf> {
     groups.map(|entry| entry.path()).collect()
 }
 
-/// Groups that are thawed with this value.
+/// Groups that are thawed with this value, or when the agent dies.
 #[derive(Default)]
-pub(super) struct Frozen(pub(super) Vec<PathBuf>);
+pub(super) struct Frozen {
+    pub(super) groups: Vec<PathBuf>,
+    /// A link to each for the next agent, because the watcher dies with an agent's pod.
+    links: Vec<PathBuf>,
+    _watcher: Option<Child>,
+}
 
 impl Frozen {
-    /// `None` unless all processes stand still soon.
-    pub(super) async fn freeze(groups: Vec<PathBuf>) -> Option<Self> {
-        let frozen = Self(groups);
+    /// `None` unless all processes stand still soon. The links are made in the folder `notes`.
+    pub(super) async fn freeze(groups: Vec<PathBuf>, notes: &Path) -> Option<Self> {
+        let mut watch = Command::new("sh");
+        watch.args(["-c", WATCH, "sh"]).args(&groups).process_group(0).kill_on_drop(true);
+        let watcher = watch.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().ok();
+        let mut frozen = Self { groups, links: Vec::new(), _watcher: watcher };
+        for group in &frozen.groups {
+            let link = notes.join(group.file_name()?);
+            fs::create_dir_all(notes)
+                .and_then(|()| std::os::unix::fs::symlink(group, &link))
+                .ok()?;
+            frozen.links.push(link);
+        }
         let freezing = async {
             // Version 1 may miss a process at the first attempt.
-            while frozen.set("FROZEN", "1") {
-                if frozen.is_still() {
+            while frozen.groups.iter().all(|group| set(group, "FROZEN", "1")) {
+                if are_still(&frozen.groups) {
                     return true;
                 }
                 sleep(Duration::from_millis(10)).await;
@@ -66,29 +87,35 @@ impl Frozen {
         let is_frozen = timeout(FREEZING_MAX, freezing).await == Ok(true);
         is_frozen.then_some(frozen)
     }
-
-    /// Tries all groups, and returns whether all took the value for their version.
-    fn set(&self, first: &str, second: &str) -> bool {
-        let failed = self.0.iter().filter(|group| {
-            let (file, value) = if group.join(V1).exists() { (V1, first) } else { (V2, second) };
-            fs::write(group.join(file), value).is_err()
-        });
-        failed.count() == 0
-    }
-
-    pub(super) fn is_still(&self) -> bool {
-        let says = |file: PathBuf, line: &str| {
-            fs::read_to_string(file).is_ok_and(|all| all.lines().any(|one| one == line))
-        };
-        self.0.iter().all(|group| {
-            says(group.join(V1), "FROZEN") || says(group.join("cgroup.events"), "frozen 1")
-        })
-    }
 }
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        // Fails only if a group is gone, or was never frozen.
-        self.set("THAWED", "0");
+        self.links.iter().for_each(|link| thaw(link));
     }
+}
+
+/// Thaws the groups that an earlier agent has left frozen.
+pub(super) fn thaw_noted(notes: &Path) {
+    fs::read_dir(notes).into_iter().flatten().flatten().for_each(|link| thaw(&link.path()));
+}
+
+fn thaw(link: &Path) {
+    // Fails only if the group is gone.
+    set(link, "THAWED", "0");
+    drop(fs::remove_file(link));
+}
+
+/// Returns whether a group took the value for its version.
+fn set(group: &Path, first: &str, second: &str) -> bool {
+    let (file, value) = if group.join(V1).exists() { (V1, first) } else { (V2, second) };
+    fs::write(group.join(file), value).is_ok()
+}
+
+pub(super) fn are_still(groups: &[PathBuf]) -> bool {
+    let says = |file: PathBuf, line: &str| {
+        fs::read_to_string(file).is_ok_and(|all| all.lines().any(|one| one == line))
+    };
+    let is_still = |at: &PathBuf| says(at.join(V1), "FROZEN") || says(at.join(EVENTS), "frozen 1");
+    groups.iter().all(is_still)
 }

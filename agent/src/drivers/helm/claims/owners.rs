@@ -47,9 +47,7 @@ pub(super) struct Chart {
     pub(super) stage: Stage,
     /// The claims in its manifest; `None` before its installation, and after one by an earlier release.
     pub(super) named: Option<BTreeSet<String>>,
-    /// The uids of its custom resources.
-    pub(super) resources: BTreeSet<String>,
-    /// The pods of those.
+    /// The pods of its custom resources.
     pub(super) operated: Vec<Value>,
 }
 
@@ -113,7 +111,6 @@ impl Chart {
     fn role(&self, claim: &Value, objects: &[Value]) -> Option<Role> {
         let workloads = || objects.iter().filter(|object| self.release.has(object));
         let (_, namespace, name) = identity(claim);
-        let mut parents = claim["metadata"]["ownerReferences"].as_array().into_iter().flatten();
         if text(claim, "/metadata/annotations/helm.sh~1hook").contains("upgrade") {
             // Each upgrade replaces it by an empty one.
             None
@@ -122,9 +119,7 @@ impl Chart {
             || workloads().any(|set| is_claim_of(set, claim))
         {
             Some(Role::Own)
-        } else if parents.any(|parent| self.resources.contains(text(parent, "/uid")))
-            || self.operated.iter().any(|pod| mounts(pod, (namespace, name)))
-        {
+        } else if self.operated.iter().any(|pod| mounts(pod, (namespace, name))) {
             Some(Role::Operator)
         } else {
             workloads().any(|workload| needs(workload, claim)).then_some(Role::Foreign)

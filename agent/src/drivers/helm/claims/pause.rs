@@ -1,6 +1,7 @@
 //! Keeps pods from writing to claims: freezes them where the agent can, and otherwise scales their workloads to zero.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,22 +13,29 @@ use tokio::time::{Instant, sleep, timeout};
 use super::super::Kubernetes;
 use super::super::pods::{self, PAUSED};
 use super::super::release::HelmRelease;
-use super::super::workloads::{Workloads, condition, identity, text};
+use super::super::workloads::{Workloads, identity, text};
 use super::freezer::{self, Frozen};
 use super::owners::{self, mounts, needs};
 use super::survey::{ClusterClaims, Survey};
 use crate::driver::{Cause, DriverError, JobId};
 use crate::volumes::claims::ClaimPause;
 
-/// Longest wait for pods to end, for an installation to end, and for pods to be ready again.
+/// Longest wait for pods to end, and for an installation to end.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 const POLL: Duration = Duration::from_millis(500);
-/// Probes that were due during a pause have shown in the status after this time.
-const AFTERMATH: Duration = Duration::from_secs(5);
+/// The times after a pause in which thawed pods, and new ones, need not be ready.
+const THAWING: Duration = Duration::from_secs(15);
+const STARTING: Duration = Duration::from_secs(60);
 
-impl ClaimPause for oneshot::Sender<()> {
+/// Dropping it ends a pause. Its receiver goes when the pause is over or broken.
+pub(super) struct PauseHandle {
+    pub(super) end: oneshot::Sender<()>,
+    pub(super) frozen: Vec<PathBuf>,
+}
+
+impl ClaimPause for PauseHandle {
     fn holds(&self) -> bool {
-        !self.is_closed()
+        !self.end.is_closed() && freezer::are_still(&self.frozen)
     }
 }
 
@@ -83,32 +91,23 @@ struct Pause {
     token: Arc<()>,
     frozen: Frozen,
     scaled: Vec<Value>,
-    /// The pods that cannot write, and the number of those that were ready.
+    /// The pods that cannot write.
     harmless: BTreeSet<String>,
-    ready: usize,
 }
 
 impl ClusterClaims {
     /// Waits until nothing else pauses, starts or ends a job.
     pub(super) async fn turn(&self, job: &JobId) -> OwnedMutexGuard<()> {
-        let mut turn = Arc::default();
-        self.memory
-            .send_modify(|memory| turn = memory.turns.entry(job.clone()).or_default().clone());
-        tokio::sync::Mutex::lock_owned(turn).await
+        let turn = storage::lock(&self.turns).entry(job.clone()).or_default().clone();
+        turn.lock_owned().await
     }
 
     pub(super) fn is_paused(&self, job: &JobId) -> bool {
         self.memory.borrow().pauses.get(job).is_some_and(|token| token.strong_count() > 0)
     }
 
-    /// Lets the pods go on that an earlier agent, or a failed request, has left paused.
+    /// Starts the workloads that an earlier agent, or a failed request, has left paused.
     pub(super) async fn end_lost_pauses(&self, survey: &Survey) -> Result<(), DriverError> {
-        if !self.memory.borrow().has_thawed {
-            let keys = Vec::from_iter(survey.found.iter().map(|found| found.claim.key.clone()));
-            let pods = survey.objects.iter().filter(|pod| is_active(pod) && mounts_any(pod, &keys));
-            drop(Frozen(pods.filter_map(|pod| freezer::group_of(uid(pod))).collect()));
-            self.memory.send_modify(|memory| memory.has_thawed = true);
-        }
         for chart in &survey.charts {
             for workload in &survey.objects {
                 if chart.release.has(workload) && !self.is_paused(&chart.job) {
@@ -124,7 +123,7 @@ impl ClusterClaims {
         self: Arc<Self>,
         keys: &[VolumeKey],
         limit: Duration,
-    ) -> Result<oneshot::Sender<()>, DriverError> {
+    ) -> Result<PauseHandle, DriverError> {
         let survey = self.survey(None).await?;
         let is_meant =
             |key: &&VolumeKey| keys.iter().any(|meant| meant.id.claim() == key.id.claim());
@@ -132,7 +131,7 @@ impl ClusterClaims {
         let jobs = BTreeSet::from_iter(shared.filter_map(|key| Some(&survey.chart_of(key)?.job)));
         let (frozen, scaled, harmless, turns, token) = Default::default();
         let (claims, keys) = (self.clone(), keys.to_vec());
-        let mut pause = Pause { claims, keys, turns, token, frozen, scaled, harmless, ready: 0 };
+        let mut pause = Pause { claims, keys, turns, token, frozen, scaled, harmless };
         for job in &jobs {
             let late = |_| DriverError::transient(Cause::Running, "the chart is being updated");
             pause.turns.push(timeout(WAIT_MAX, self.turn(job)).await.map_err(late)?);
@@ -140,7 +139,7 @@ impl ClusterClaims {
         let tokens = jobs.iter().map(|job| ((*job).clone(), Arc::downgrade(&pause.token)));
         self.memory.send_modify(|memory| memory.pauses.extend(tokens));
         let stopped = pause.stop(&jobs).await;
-        let (end, ended) = oneshot::channel();
+        let ((end, ended), frozen) = (oneshot::channel(), pause.frozen.groups.clone());
         let limit = if stopped.is_ok() { limit } else { Duration::ZERO };
         self.runtime.spawn(async move {
             tokio::select! {
@@ -149,7 +148,7 @@ impl ClusterClaims {
             }
             pause.end().await;
         });
-        stopped.map(|()| end)
+        stopped.map(|()| PauseHandle { end, frozen })
     }
 }
 
@@ -172,11 +171,10 @@ impl Pause {
 
     async fn stop(&mut self, jobs: &BTreeSet<&JobId>) -> Result<(), DriverError> {
         let mut pods = self.pods().await?;
-        self.ready = pods.iter().filter_map(|pod| condition(pod, "Ready")).count();
         let active = pods.iter().filter(|pod| is_active(pod));
         let groups: Option<Vec<_>> = active.map(|pod| freezer::group_of(uid(pod))).collect();
         if let Some(groups) = groups
-            && let Some(frozen) = Frozen::freeze(groups).await
+            && let Some(frozen) = Frozen::freeze(groups, &self.claims.frozen_path()).await
         {
             self.frozen = frozen;
         } else {
@@ -227,7 +225,7 @@ impl Pause {
     async fn until_broken(&self) {
         let is_harmless = |pod: &Value| self.harmless.contains(uid(pod));
         while self.pods().await.is_ok_and(|pods| pods.iter().all(is_harmless))
-            && self.frozen.is_still()
+            && freezer::are_still(&self.frozen.groups)
         {
             sleep(POLL).await;
         }
@@ -238,27 +236,15 @@ impl Pause {
         let cluster = &self.claims.driver.kubernetes;
         for workload in &self.scaled {
             let (kind, namespace, name) = identity(workload);
-            let woken =
-                match cluster.json(&["get", kind, name, "-n", namespace, "-o", "json"]).await {
-                    Ok(now) => wake(cluster, &now).await,
-                    Err(error) => Err(error),
-                };
-            if let Err(error) = woken {
-                tracing::warn!(name, %error, "could not start a paused workload yet");
+            let now = cluster.json(&["get", kind, name, "-n", namespace, "-o", "json"]).await;
+            let woken = async { wake(cluster, &now?).await };
+            if let Err(error) = woken.await {
+                tracing::warn!(workload = name, %error, "could not start a paused workload yet");
                 self.token = Arc::default();
                 self.claims.expect_changes();
             }
         }
         self.turns.clear();
-        let began = Instant::now();
-        let count =
-            |pods: Vec<Value>| pods.iter().filter_map(|pod| condition(pod, "Ready")).count();
-        while self.ready > 0 && began.elapsed() < WAIT_MAX {
-            let is_ready = self.pods().await.map(count).is_ok_and(|ready| ready >= self.ready);
-            sleep(AFTERMATH).await;
-            if is_ready {
-                return;
-            }
-        }
+        sleep(if self.scaled.is_empty() { THAWING } else { STARTING }).await;
     }
 }

@@ -11,7 +11,7 @@ use super::super::pods::{self, PAUSED};
 use super::super::release::HelmRelease;
 use super::super::workloads::{Workloads, identity};
 use super::owners::mounted;
-use super::pause::is_active;
+use super::pause::{PauseHandle, is_active};
 use super::survey::ClusterClaims;
 use crate::driver::{Cause, DriverError, JobId};
 
@@ -44,7 +44,7 @@ impl ClusterClaims {
         self: Arc<Self>,
         job: &JobId,
         pod: &str,
-    ) -> Result<oneshot::Sender<()>, DriverError> {
+    ) -> Result<PauseHandle, DriverError> {
         let (cluster, release) =
             (&self.driver.kubernetes, HelmRelease::of(&self.driver.spec(job)?));
         let mut token = Arc::new(());
@@ -79,11 +79,9 @@ impl ClusterClaims {
             pods::stop(cluster, workload, PAUSED).await?;
         }
         if others.iter().any(|workload| pods::is_stopped(workload) || has_pods(workload)) {
-            return Err(DriverError::transient(
-                Cause::Running,
-                "other pods of the chart still run",
-            ));
+            let message = "other pods of the chart still run";
+            return Err(DriverError::transient(Cause::Running, message));
         }
-        Ok(end)
+        Ok(PauseHandle { end, frozen: Vec::new() })
     }
 }

@@ -18,15 +18,15 @@ use tokio::time::{Instant, sleep};
 use super::super::release::HelmRelease;
 use super::super::workloads::{Workloads, identity, text};
 use super::super::{HelmDriver, conditions, disk, has_release, pods};
-use super::folder::{self, Storage};
+use super::folder::{self, Folder, Storage};
 use super::owners::{self, Chart, OWNERS, Owners, Role, Stage};
-use super::{NAMESPACE, RELEASE, labelled_release};
+use super::{CLAIMS, NAMESPACE, RELEASE, labelled_release};
 use crate::driver::{Cause, DriverError, JobId, ReleaseState};
 use crate::host::{mounts::real_path, naming::DataFolder};
-use crate::volumes::claims::Claim;
+use crate::volumes::claims::{Claim, job_of};
 
-/// The file beside the jobs' folder with the [`Record`].
-const RECORD: &str = "claims.json";
+/// The file beside the jobs' folder with the [`Record`]. The volume store may have its own list of claims there.
+const RECORD: &str = "chart-claims.json";
 /// The claims are listed this often for [`SETTLING`] after an installation: those of a StatefulSet come after Helm's end.
 const OFTEN: Duration = Duration::from_secs(5);
 const SETTLING: Duration = Duration::from_secs(60);
@@ -53,12 +53,6 @@ pub(super) struct Memory {
     /// The listing that they come from, with its time.
     pub(super) listed: Option<(Instant, Vec<Value>)>,
     pub(super) changed_at: Option<Instant>,
-    /// The uid of the node, with the folders of it that the agent sees.
-    visible: (String, Vec<PathBuf>),
-    /// Whether the pods that an earlier agent left frozen have been thawed.
-    pub(super) has_thawed: bool,
-    /// A pause excludes the start and the end of its jobs.
-    pub(super) turns: BTreeMap<JobId, Arc<Mutex<()>>>,
     /// Each lives until the pods of a job have got over a pause.
     pub(super) pauses: BTreeMap<JobId, Weak<()>>,
 }
@@ -76,6 +70,8 @@ pub(in crate::drivers::helm) struct ClusterClaims {
     pub(super) runtime: Handle,
     pub(super) memory: watch::Sender<Memory>,
     pub(super) surveying: Mutex<()>,
+    /// A pause excludes the start and the end of its jobs.
+    pub(super) turns: std::sync::Mutex<BTreeMap<JobId, Arc<Mutex<()>>>>,
     pub(super) this: Weak<Self>,
 }
 
@@ -117,6 +113,10 @@ impl ClusterClaims {
         self.driver.jobs.with_file_name(RECORD)
     }
 
+    pub(super) fn frozen_path(&self) -> PathBuf {
+        self.driver.jobs.with_file_name("frozen-pods")
+    }
+
     /// Keeps the answer fresh while the driver exists.
     pub(super) async fn follow(this: Weak<Self>) {
         let mut asked_at: Option<Instant> = None;
@@ -138,26 +138,19 @@ impl ClusterClaims {
     }
 
     async fn is_unchanged(&self) -> bool {
-        let listed = self.memory.borrow().listed.clone();
-        let Some((_, before)) = listed.filter(|(at, _)| at.elapsed() < UNCHANGED) else {
-            return false;
-        };
+        let listed = self.memory.borrow().listed.clone().filter(|(at, _)| at.elapsed() < UNCHANGED);
+        let Some((_, before)) = listed else { return false };
         self.takes_charts.load(Ordering::Relaxed)
-            && self.list().await.is_ok_and(|now| now == before)
-    }
-
-    async fn list(&self) -> Result<Vec<Value>, DriverError> {
-        self.driver.kubernetes.list("persistentvolumeclaims").await
+            && self.driver.kubernetes.list(CLAIMS).await.is_ok_and(|now| now == before)
     }
 
     /// Asks now. `installed` is a job whose installation has just succeeded.
     pub(super) async fn survey(&self, installed: Option<&JobId>) -> Result<Survey, DriverError> {
         let _alone = self.surveying.lock().await;
         let survey = Box::pin(self.ask(installed)).await;
-        let claims =
-            |survey: &Survey| Vec::from_iter(survey.found.iter().map(|found| found.claim.clone()));
+        let found = survey.as_ref().ok().map(|survey| survey.found.iter());
         self.memory.send_modify(|memory| {
-            memory.claims = survey.as_ref().ok().map(claims);
+            memory.claims = found.map(|all| all.map(|found| found.claim.clone()).collect());
             memory.listed.take_if(|_| survey.is_err());
         });
         survey
@@ -172,7 +165,7 @@ impl ClusterClaims {
         let mut survey = Survey { charts: self.charts(installed).await?, ..Survey::default() };
         record.cluster =
             survey.charts.first().map(|chart| chart.key.cluster.clone()).or(record.cluster);
-        let listed = self.list().await?;
+        let listed = cluster.list(CLAIMS).await?;
         let mut namespaces = BTreeSet::new();
         for chart in &survey.charts {
             let notes = self.driver.notes(&chart.job);
@@ -192,7 +185,7 @@ impl ClusterClaims {
             (survey.nodes, volumes) = all.partition(|object| object["kind"] == "Node");
             self.find_operated(&mut survey).await;
         }
-        let visible = self.visible(&survey.nodes).await?;
+        let visible = folder::visible(cluster, &survey.nodes).await?;
         let own = real_path(&self.root).map_err(disk("find the agent's folder"))?;
         let storage = Storage { nodes: survey.nodes.len(), visible: &visible, own: &own };
         for object in near {
@@ -206,7 +199,7 @@ impl ClusterClaims {
                     Role::Operator => Err(ClaimObstacle::OfOperator),
                     Role::Own | Role::Foreign => storage.folder(object, &volume),
                 };
-                let claim = survey.describe((key, *role), object, folder);
+                let claim = survey.describe(key, *role, object, folder);
                 let (owners, object, volume) = (owners.clone(), object.clone(), volume.clone());
                 survey.found.push(Found { claim, owners, object, volume });
             }
@@ -245,10 +238,8 @@ impl ClusterClaims {
                     })) if !self.exists(&release).await? => Stage::Uninstalled { delete_claims },
                     _ => Stage::GivenBack,
                 };
-            let (named, (resources, operated)) =
-                (self.driver.notes(&found.job).claims, Default::default());
-            let (job, key) = (found.job, folder.key);
-            charts.push(Chart { job, key, release, stage, named, resources, operated });
+            let (named, job, key) = (self.driver.notes(&found.job).claims, found.job, folder.key);
+            charts.push(Chart { job, key, release, stage, named, operated: Vec::new() });
         }
         Ok(charts)
     }
@@ -266,20 +257,7 @@ impl ClusterClaims {
             let Some(resources) = resources.filter(|all| !all.is_empty()) else { continue };
             let all = Workloads::new(survey.objects.clone());
             chart.operated = all.pods_below(&resources).into_iter().cloned().collect();
-            let uids = resources.iter().map(|resource| text(resource, "/metadata/uid"));
-            chart.resources = uids.map(str::to_owned).collect();
         }
-    }
-
-    async fn visible(&self, nodes: &[Value]) -> Result<Vec<PathBuf>, DriverError> {
-        let [node] = nodes else { return Ok(Vec::new()) };
-        let (uid, mut folders) = self.memory.borrow().visible.clone();
-        if uid != text(node, "/metadata/uid") || folders.is_empty() {
-            folders = folder::visible(&self.driver.kubernetes, node).await?;
-            let visible = (text(node, "/metadata/uid").to_owned(), folders.clone());
-            self.memory.send_modify(|memory| memory.visible = visible);
-        }
-        Ok(folders)
     }
 
     /// Brings the annotation of a claim up to date, and returns it.
@@ -318,9 +296,8 @@ impl ClusterClaims {
         }
         // First, because a claim that vanishes without this note counts as lost.
         let former = before.keys().filter(|entry| !owners.contains_key(*entry));
-        record
-            .released
-            .extend(former.filter_map(|entry| owners::key_of(entry, &self.tenant, claim)));
+        let former = former.filter_map(|entry| owners::key_of(entry, &self.tenant, claim));
+        record.released.extend(former);
         self.keep(record)?;
         let mut patch = annotated(&owners);
         patch["metadata"]["labels"] = labels;
@@ -344,17 +321,11 @@ impl Survey {
 
     /// The job that has a volume.
     pub(super) fn chart_of(&self, key: &VolumeKey) -> Option<&Chart> {
-        let (namespace, name) = key.id.claim()?;
-        let claim = json!({ "metadata": { "namespace": namespace, "name": name } });
-        self.charts.iter().find(|chart| owners::volume_of(&chart.key, &claim) == *key)
+        let job = job_of(key)?;
+        self.charts.iter().find(|chart| chart.key == job)
     }
 
-    fn describe(
-        &self,
-        (key, role): (VolumeKey, Role),
-        object: &Value,
-        folder: Result<PathBuf, ClaimObstacle>,
-    ) -> Claim {
+    fn describe(&self, key: VolumeKey, role: Role, object: &Value, folder: Folder) -> Claim {
         let is_unused = role != Role::Operator
             && self.chart_of(&key).is_some_and(|chart| chart.is_without(object, &self.objects));
         let obstacle = folder.as_ref().err().copied();
@@ -364,12 +335,10 @@ impl Survey {
 
     /// Notes the present claims, and those whose end is no loss.
     fn note(&self, record: &mut Record) {
-        let is_expected = |key: &&VolumeKey| {
-            let deleted = Stage::Uninstalled { delete_claims: true };
-            record.operated.contains(*key)
-                || self.chart_of(key).is_some_and(|chart| chart.stage == deleted)
-        };
-        let expected = BTreeSet::from_iter(record.present.iter().filter(is_expected).cloned());
+        let deleted = Stage::Uninstalled { delete_claims: true };
+        let mut expected = std::mem::take(&mut record.present);
+        expected.retain(|key| self.chart_of(key).is_some_and(|chart| chart.stage == deleted));
+        expected.append(&mut record.operated);
         let claims = || self.found.iter().map(|found| &found.claim);
         let is_operated = |claim: &&Claim| claim.facts.obstacle == Some(ClaimObstacle::OfOperator);
         record.present = claims().map(|claim| claim.key.clone()).collect();

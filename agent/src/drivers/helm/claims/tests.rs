@@ -17,8 +17,8 @@ fn chart(name: &str, stage: Stage) -> Chart {
         ["acme", name, "north", name].map(|text| Name::new(text).unwrap());
     let key = JobKey { tenant, deployment, cluster, application, slot: Slot::Partition(0) };
     let release = HelmRelease { name: name.to_owned(), namespace: "shop".to_owned() };
-    let (job, (resources, operated)) = (JobId::new(name).unwrap(), Default::default());
-    Chart { job, key, release, stage, named: Some(Default::default()), resources, operated }
+    let (job, named) = (JobId::new(name).unwrap(), Some(Default::default()));
+    Chart { job, key, release, stage, named, operated: Vec::new() }
 }
 
 /// An object that Helm has made for a release.
@@ -45,25 +45,16 @@ fn mark(claim: &mut Value, charts: &[Chart], objects: &[Value]) -> String {
 #[test]
 fn claim_stays_a_volume_until_it_is_given_back_or_inherited() {
     let volumes = json!([{ "persistentVolumeClaim": { "claimName": "data" } }]);
-    let web = [object(
-        "Deployment",
-        "web",
-        "web",
-        json!({ "template": { "spec": { "volumes": volumes } } }),
-    )];
+    let spec = json!({ "template": { "spec": { "volumes": volumes } } });
+    let web = [object("Deployment", "web", "web", spec)];
     let both = [chart("db", Stage::Present), chart("web", Stage::Present)];
     let mut data = claim("data", "db");
     assert_eq!(mark(&mut data, &both, &web), "db Own;web Foreign;");
-    assert_eq!(
-        mark(&mut data, &both, &[]),
-        "db Own;web Foreign;",
-        "a restore comes before the workloads"
-    );
+    // A restore comes before the workloads.
+    assert_eq!(mark(&mut data, &both, &[]), "db Own;web Foreign;");
     assert_eq!(mark(&mut data, &[chart("web", Stage::JustInstalled)], &[]), "db Own;");
-    assert_eq!(
-        mark(&mut data, &[chart("db", Stage::Uninstalled { delete_claims: false })], &[]),
-        "db Own;"
-    );
+    let gone = [chart("db", Stage::Uninstalled { delete_claims: false })];
+    assert_eq!(mark(&mut data, &gone, &[]), "db Own;");
     assert_eq!(mark(&mut data, &both[1..], &web), "web Own;");
     assert_eq!(mark(&mut data, &[chart("web", Stage::GivenBack)], &web), "");
     assert_eq!(mark(&mut claim("other", "user"), &both, &web), "");
@@ -90,31 +81,19 @@ fn only_a_plain_folder_of_the_only_node_has_no_obstacle() {
     for path in ["/", "/etc/db", "/var/lib", "/agent", "/agent/own/data", "/disk/../etc"] {
         assert_eq!(storage.folder(&bound, &at(path)), Err(ClaimObstacle::NoAccess), "{path}");
     }
-    let obstacle = |storage: Storage<'_>, claim: &Value, volume: Value| {
-        storage.folder(claim, &volume).unwrap_err()
-    };
-    assert_eq!(
-        obstacle(Storage { visible: &[], ..storage }, &bound, at("/disk")),
-        ClaimObstacle::NoAccess
-    );
-    assert_eq!(
-        obstacle(Storage { nodes: 2, ..storage }, &bound, at("/disk")),
-        ClaimObstacle::SeveralNodes
-    );
-    assert_eq!(
-        obstacle(Storage { ..storage }, &bound, json!({ "spec": { "nfs": {} } })),
-        ClaimObstacle::NotAFolder
-    );
-    assert_eq!(obstacle(storage, &json!({}), Value::Null), ClaimObstacle::Unbound);
+    let (blind, large) = (Storage { visible: &[], ..storage }, Storage { nodes: 2, ..storage });
+    assert_eq!(blind.folder(&bound, &at("/disk")), Err(ClaimObstacle::NoAccess));
+    assert_eq!(large.folder(&bound, &at("/disk")), Err(ClaimObstacle::SeveralNodes));
+    let nfs = json!({ "spec": { "nfs": {} } });
+    assert_eq!(storage.folder(&bound, &nfs), Err(ClaimObstacle::NotAFolder));
+    assert_eq!(storage.folder(&json!({}), &Value::Null), Err(ClaimObstacle::Unbound));
 }
 
 #[test]
 fn definition_binds_on_a_node_of_another_name() {
     let node = |name: &str| json!({ "metadata": { "name": name, "labels": { "kubernetes.io/hostname": name } } });
-    let (mut data, spec) = (
-        claim("data", "db"),
-        json!({ "claimRef": { "uid": "1" }, "nodeAffinity": { "values": ["old"] } }),
-    );
+    let spec = json!({ "claimRef": { "uid": "1" }, "nodeAffinity": { "values": ["old"] } });
+    let mut data = claim("data", "db");
     data["metadata"]["annotations"]["pv.kubernetes.io/bind-completed"] = "yes".into();
     let key = volume_of(&chart("db", Stage::Present).key, &data);
     let mut found = Found {
@@ -132,9 +111,8 @@ fn definition_binds_on_a_node_of_another_name() {
     let made = Definition::of(&found, &node("old"), &[]).on(&node("new"));
     assert_eq!((made.len(), &made[0]["spec"]["volumeName"]), (1, &Value::Null));
     assert_eq!(made[0]["metadata"]["annotations"]["volume.kubernetes.io/selected-node"], "new");
-    assert!(
-        !Definition::of(&found, &node("old"), &[json!({ "kind": "Pod" })]).is_of(&found.claim.key)
-    );
+    let with_pod = Definition::of(&found, &node("old"), &[json!({ "kind": "Pod" })]);
+    assert!(!with_pod.is_of(&found.claim.key));
 }
 
 #[test]

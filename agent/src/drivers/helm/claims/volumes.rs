@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-use super::super::workloads::{condition, identity, text};
+use super::super::workloads::{condition, identity, text, time_since};
 use super::super::{HelmDriver, disk};
 use super::definition::Definition;
 use super::labelled_release;
@@ -27,7 +27,7 @@ use crate::volumes::VolumeStore;
 use crate::volumes::claims::{Claim, ClaimPause, Claims};
 
 /// A database that creates its files may be ready for a moment, and then restart.
-const STEADY_MS: i64 = 10_000;
+const STEADY: Duration = Duration::from_secs(10);
 
 impl HelmDriver {
     /// Makes the claims of a tenant's charts volumes of a store. Call it within the runtime.
@@ -47,8 +47,10 @@ impl HelmDriver {
             runtime: Handle::current(),
             memory: Default::default(),
             surveying: Default::default(),
+            turns: Default::default(),
             this: this.clone(),
         });
+        super::freezer::thaw_noted(&claims.frozen_path());
         claims.expect_changes();
         claims.runtime.spawn(ClusterClaims::follow(Arc::downgrade(&claims)));
         store.use_claims(claims.clone());
@@ -72,6 +74,9 @@ impl HelmDriver {
             return Err(DriverError::transient(Cause::Mount, message));
         }
         let started = install.await;
+        if started.is_ok() {
+            drop(std::fs::remove_file(self.dir(job).join(super::RESTORED)));
+        }
         claims.expect_changes();
         if let Err(error) = claims.survey(started.is_ok().then_some(job)).await {
             tracing::warn!(%job, %error, "could not list the volume claims");
@@ -187,11 +192,8 @@ impl Claims for ClusterClaims {
         }
         // The chart's own volume could never bind again. Kubernetes keeps it until its claim is gone.
         if labelled_release(&found.volume).is_some() {
-            self.wait(cluster.on(
-                &found.volume,
-                "delete",
-                &["--ignore-not-found", "--wait=false"],
-            ))?;
+            let at_once = ["--ignore-not-found", "--wait=false"];
+            self.wait(cluster.on(&found.volume, "delete", &at_once))?;
         }
         self.wait(cluster.on(&found.object, "delete", &["--ignore-not-found"]))?;
         self.look().map(drop)
@@ -237,9 +239,9 @@ impl Claims for ClusterClaims {
                 survey.chart_of(key).is_some_and(|chart| chart.job == *job)
                     && key.id.claim().is_some_and(|claim| mounts(pod, claim))
             });
-            let (name, container) =
-                (identity(pod).2.to_owned(), container_with_claim(pod).to_owned());
-            let place = v1::PodContainer { pod: name, container, previous: false };
+            let container = container_with_claim(pod).to_owned();
+            let place =
+                v1::PodContainer { pod: identity(pod).2.into(), container, previous: false };
             let started = self.driver.run_in_pod(job, &place, command, None).await;
             Ok((started.map_err(io::Error::other)?, keys))
         }
@@ -262,16 +264,13 @@ impl Claims for ClusterClaims {
     fn is_ready<'a>(&'a self, job: &'a JobId, pod: &'a str) -> BoxFuture<'a, bool> {
         async move {
             let pods = self.driver.pods_of(job).await.unwrap_or_default();
-            let ready = match choose(&pods, pod) {
-                Ok(pod) => condition(pod, "Ready"),
+            let is_steady =
+                |ready: &Value| time_since(text(ready, "/lastTransitionTime")) >= STEADY;
+            match choose(&pods, pod) {
+                Ok(pod) => condition(pod, "Ready").is_some_and(is_steady),
                 // Then `exec` tells the mistake.
-                Err(error) => return error.kind() == io::ErrorKind::InvalidInput,
-            };
-            let since = ready.and_then(|ready| {
-                text(ready, "/lastTransitionTime").parse::<jiff::Timestamp>().ok()
-            });
-            let now_ms = guard::files::wall_ms().cast_signed();
-            since.is_some_and(|since| since.as_millisecond() + STEADY_MS <= now_ms)
+                Err(error) => error.kind() == io::ErrorKind::InvalidInput,
+            }
         }
         .boxed()
     }
