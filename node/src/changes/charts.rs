@@ -124,7 +124,7 @@ impl ChangeApplier {
         let find = move |changes: &Self| -> Result<Option<Vec<String>>, Status> {
             Ok(deploy::retagged_images(changes.schema()?, &state, &asked, &source))
         };
-        if let Some(images) = self.compute(call, find).await? {
+        if let Some(images) = Box::pin(self.compute(call, find)).await? {
             request.settings.get_or_insert_default().chart.get_or_insert_default().images = images;
         }
         Ok(())
