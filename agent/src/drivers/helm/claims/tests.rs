@@ -141,7 +141,10 @@ fn dump_never_guesses_between_pods() {
     assert_eq!(volumes::choose(&pods[..1], "").unwrap(), &pods[0]);
     assert_eq!(volumes::choose(&pods, "db-cache").unwrap(), &pods[1]);
     assert_eq!(volumes::choose(&pods, "").unwrap_err().kind(), std::io::ErrorKind::InvalidInput);
-    assert_eq!(volumes::choose(&[], "db").unwrap_err().kind(), std::io::ErrorKind::Other);
+    let hook = [json!({ "metadata": { "name": "migrate" }, "status": { "phase": "Succeeded" } })];
+    for wanted in ["", "db"] {
+        assert_eq!(volumes::choose(&hook, wanted).unwrap_err().kind(), std::io::ErrorKind::Other);
+    }
 }
 
 #[test]

@@ -118,18 +118,17 @@ pub(super) fn choose<'a>(pods: &'a [Value], wanted: &str) -> io::Result<&'a Valu
         }
     };
     let is_up = |pod: &&Value| pod["status"]["phase"] == "Running" && !owners::is_deleted(pod);
-    let is_coming = |pod: &Value| pod["status"]["phase"] == "Pending" || owners::is_deleted(pod);
     let meant = Vec::from_iter(pods.iter().filter(is_up).filter(is_meant));
     match meant[..] {
         [pod] => Ok(pod),
         [pod, ..] if !wanted.is_empty() => Ok(pod),
-        [] if pods.is_empty() || pods.iter().any(is_coming) => {
-            Err(io::Error::other("the chart's pod is not running"))
-        }
+        // It may not have been created yet, so other pods prove no mistake.
+        [] if wanted.is_empty() => Err(io::Error::other("no pod with a volume claim is running")),
+        [] => Err(io::Error::other(format!("the chart has no running pod {wanted}"))),
         _ => {
-            let names = Vec::from_iter(pods.iter().take(10).map(|pod| identity(pod).2)).join(", ");
+            let names = Vec::from_iter(meant.iter().take(10).map(|pod| identity(pod).2)).join(", ");
             let message =
-                format!("set the dump's `pod` to one of the chart's running pods: {names}");
+                format!("several pods mount claims: set the dump's `pod` to one of {names}");
             Err(io::Error::new(io::ErrorKind::InvalidInput, message))
         }
     }
