@@ -37,6 +37,15 @@ fn images_of(entry: &mut ManifestEntry) -> Option<(Name, Vec<ImageField<'_>>)> {
     Some((api::resource::tenant(&target.resource)?, manifest::image_fields(draft)))
 }
 
+/// The images that a request describes, by document, application and migration.
+fn given_images(call: &ApplyCall) -> BTreeMap<(usize, u32, String), &v1::Image> {
+    let all = call.request.images.iter().filter_map(|given| {
+        let place = (given.document as usize, given.application, given.migration.clone());
+        Some((place, given.image.as_ref()?))
+    });
+    all.collect()
+}
+
 impl ChangeApplier {
     /// Returns the full names of the images.
     pub(super) async fn put_digests(
@@ -49,13 +58,7 @@ impl ChangeApplier {
         let preview = options.validate_only
             || !manifests.import.errors.is_empty()
             || manifests.entries.iter().any(|entry| entry.read.is_err());
-        let given = call.request.images.iter().filter_map(|given| {
-            Some((
-                (given.document as usize, given.application, given.migration.clone()),
-                given.image.as_ref()?,
-            ))
-        });
-        let given: BTreeMap<_, _> = given.collect();
+        let (given, caller) = (given_images(call), &call.caller);
         let mut names = BTreeSet::new();
         for (position, entry) in manifests.entries.iter_mut().enumerate() {
             let Some((tenant, fields)) = images_of(entry) else { continue };
@@ -87,20 +90,12 @@ impl ChangeApplier {
             let uploaded = |field: &ContentField<'_>| {
                 given.get(&(position, field.application, field.key.clone())).copied()
             };
-            rejections.extend(self.put_contents(
-                &call.caller,
-                entry,
-                uploaded,
-                preview,
-                options,
-            )?);
+            rejections.extend(self.put_contents(caller, entry, uploaded, preview, options)?);
             let Some((tenant, fields)) = images_of(entry) else { continue };
             for ImageField { application, migration, path, text } in fields {
                 let is_main = migration.is_empty();
                 let found = match given.get(&(position, application, migration)) {
-                    Some(image) => {
-                        Some(self.described_image((&tenant, &call.caller), image, preview))
-                    }
+                    Some(image) => Some(self.described_image((&tenant, caller), image, preview)),
                     None => resolved.get(&(tenant.clone(), text.clone())).cloned(),
                 };
                 match found {
