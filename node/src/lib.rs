@@ -8,6 +8,9 @@
 //! applies entries once the state is large. The main thread has the other ports, the sessions and the actors, so reads
 //! that may walk a large fleet take another thread.
 
+// The proof that the future of a Git source is `Send` goes through more than 128 nested types.
+#![recursion_limit = "256"]
+
 mod alerts;
 mod changes;
 mod git;
