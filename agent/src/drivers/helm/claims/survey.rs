@@ -45,6 +45,8 @@ pub(super) struct Record {
     operated: BTreeSet<VolumeKey>,
     pub(super) released: BTreeSet<VolumeKey>,
     cluster: Option<Name>,
+    /// The owners that Kubernetes has refused to note on a claim, by its uid.
+    pub(super) unmarked: BTreeMap<String, Owners>,
 }
 
 #[derive(Default)]
@@ -91,11 +93,25 @@ pub(super) struct Survey {
     /// The workloads and pods in the namespaces of the claims.
     pub(super) objects: Vec<Value>,
     pub(super) nodes: Vec<Value>,
+    /// The namespaces whose objects are unknown.
+    pub(super) unlisted: BTreeSet<String>,
 }
 
 impl Record {
     pub(super) fn read(path: &Path) -> Self {
         files::read_json(path).unwrap_or_default()
+    }
+
+    /// The claims with the annotations that Kubernetes has refused. Forgets those of other claims.
+    pub(super) fn complete(&mut self, listed: &[Value]) -> Vec<Value> {
+        let (mut claims, mut before) = (listed.to_vec(), std::mem::take(&mut self.unmarked));
+        for claim in &mut claims {
+            if let Some((uid, owners)) = before.remove_entry(text(claim, "/metadata/uid")) {
+                claim["metadata"]["annotations"][OWNERS] = json!(owners).to_string().into();
+                self.unmarked.insert(uid, owners);
+            }
+        }
+        claims
     }
 }
 
@@ -171,13 +187,15 @@ impl ClusterClaims {
             let notes = self.driver.notes(&chart.job);
             namespaces.extend(notes.namespaces(&chart.release).into_iter().map(str::to_owned));
         }
-        let near = Vec::from_iter(listed.iter().filter(|claim| {
+        let claims = record.complete(&listed);
+        let near = Vec::from_iter(claims.iter().filter(|claim| {
             namespaces.contains(identity(claim).1)
                 || labelled_release(claim).is_some()
                 || !owners::stated(claim).is_empty()
         }));
         for namespace in BTreeSet::from_iter(near.iter().map(|claim| identity(claim).1)) {
-            survey.objects.extend(cluster.list_in(pods::KINDS, namespace).await?);
+            let objects = cluster.list_in(pods::KINDS, namespace).await;
+            survey.add(namespace, objects);
         }
         let mut volumes = Vec::new();
         if !near.is_empty() {
@@ -209,7 +227,7 @@ impl ClusterClaims {
         self.end_lost_pauses(&survey).await?;
         let is_early =
             visible.is_empty() && !volumes.is_empty() && files::boottime_ms() < BOOTING_MS;
-        let listed = (!is_early).then(|| (Instant::now(), listed));
+        let listed = (!is_early && survey.unlisted.is_empty()).then(|| (Instant::now(), listed));
         self.memory.send_modify(|memory| memory.listed = listed);
         Ok(survey)
     }
@@ -291,7 +309,8 @@ impl ClusterClaims {
                 owners.insert(owners::entry(&owners::volume_of(&job, claim)), Role::Own);
             }
         }
-        if owners == before && labels == json!({}) {
+        let uid = text(claim, "/metadata/uid");
+        if owners == before && labels == json!({}) && !record.unmarked.contains_key(uid) {
             return Ok(owners);
         }
         // First, because a claim that vanishes without this note counts as lost.
@@ -301,10 +320,15 @@ impl ClusterClaims {
         self.keep(record)?;
         let mut patch = annotated(&owners);
         patch["metadata"]["labels"] = labels;
-        match self.driver.kubernetes.patch(claim, &patch).await {
-            Err(error) if !owners::is_deleted(claim) => Err(error),
-            Ok(()) | Err(_) => Ok(owners),
+        record.unmarked.remove(uid);
+        // An admission webhook may refuse this for good, which must not hold up the charts.
+        if let Err(error) = self.driver.kubernetes.patch(claim, &patch).await {
+            if owners != before {
+                tracing::warn!(claim = identity(claim).2, %error, "could not annotate a volume claim");
+            }
+            record.unmarked.insert(uid.to_owned(), owners.clone());
         }
+        Ok(owners)
     }
 }
 
@@ -319,6 +343,20 @@ impl Survey {
         self.found.iter().find(|found| found.claim.key == *key)
     }
 
+    /// Takes the objects of a namespace. Without them its claims keep their owners, and count as used.
+    fn add(&mut self, namespace: &str, objects: Result<Vec<Value>, DriverError>) {
+        match objects {
+            Ok(objects) => self.objects.extend(objects),
+            Err(error) => {
+                tracing::debug!(namespace, %error, "could not list the users of volume claims");
+                self.unlisted.insert(namespace.to_owned());
+                let new =
+                    self.charts.iter_mut().filter(|chart| chart.stage == Stage::JustInstalled);
+                new.for_each(|chart| chart.stage = Stage::Present);
+            }
+        }
+    }
+
     /// The job that has a volume.
     pub(super) fn chart_of(&self, key: &VolumeKey) -> Option<&Chart> {
         let job = job_of(key)?;
@@ -327,6 +365,7 @@ impl Survey {
 
     fn describe(&self, key: VolumeKey, role: Role, object: &Value, folder: Folder) -> Claim {
         let is_unused = role != Role::Operator
+            && !self.unlisted.contains(identity(object).1)
             && self.chart_of(&key).is_some_and(|chart| chart.is_without(object, &self.objects));
         let obstacle = folder.as_ref().err().copied();
         let facts = ClaimFacts { obstacle, is_unused, is_foreign: role != Role::Own };

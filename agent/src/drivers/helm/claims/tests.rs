@@ -61,6 +61,17 @@ fn claim_stays_a_volume_until_it_is_given_back_or_inherited() {
 }
 
 #[test]
+fn claim_keeps_the_owners_that_kubernetes_has_refused_to_note() {
+    let mut data = claim("data", "db");
+    data["metadata"]["uid"] = "1".into();
+    let owners = decide(&data, &[chart("db", Stage::Present)], &[]);
+    let mut record = survey::Record::default();
+    record.unmarked.extend(["1", "gone"].map(|uid| (uid.to_owned(), owners.clone())));
+    assert_eq!(mark(&mut record.complete(&[data])[0], &[], &[]), "db Own;");
+    assert_eq!(record.unmarked.len(), 1);
+}
+
+#[test]
 fn only_fewer_replicas_leave_a_claim_of_a_stateful_set_unused() {
     let spec =
         json!({ "replicas": 0, "volumeClaimTemplates": [{ "metadata": { "name": "data" } }] });
