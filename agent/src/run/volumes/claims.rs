@@ -48,3 +48,25 @@ impl ClaimNews {
         report.released = released.split_off(released.len().saturating_sub(NAMES_MAX));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn claim_is_reported_once_and_again_when_it_changes_or_returns() {
+        let mut news = ClaimNews::default();
+        let mut count = |facts: Option<ClaimFacts>, is_doomed: bool| {
+            let claims = facts.into_iter().map(|facts| ("data".to_owned(), facts)).collect();
+            news.take(claims, BTreeSet::new(), |_| is_doomed);
+            let mut report = v1::VolumeReport::default();
+            news.add_to(&mut report);
+            report.claims.len()
+        };
+        let used = Some(ClaimFacts::default());
+        let unused = Some(ClaimFacts { is_unused: true, ..ClaimFacts::default() });
+        let counts = [used, used, unused, None, unused].map(|facts| count(facts, false));
+        assert_eq!(counts, [1, 0, 1, 0, 1]);
+        assert_eq!(count(used, true), 0, "control has ordered its deletion");
+    }
+}

@@ -60,6 +60,26 @@ async fn start_after_a_power_cut_finds_all_new_volumes() {
     }
 }
 
+#[tokio::test]
+async fn claim_is_filled_after_a_power_cut_without_kubernetes() {
+    use crate::volumes::claims::{Claims, testing::FakeClaims};
+    let (host, mut all, terms) = prepare(Purpose::Restore);
+    let (root, claims) = (host.root.path(), FakeClaims::of(&host.store));
+    all[0].key = key("db/north/db/0/claim:shop/data");
+    let folder = claims.create(&all[0].key, FakeClaims::DEFINITION).unwrap().folder.unwrap();
+    fs::write(folder.join("old"), "").unwrap();
+    let mut trash = Vec::new();
+    let intent = host.store.plan(&all[..1], terms, &mut trash).unwrap();
+    write_json(&root.join(CLUSTER).join(INTENT), &intent).unwrap();
+    intent.moves[0].forward(root).unwrap();
+    fs::write(folder.join("half"), "").unwrap();
+
+    let next = std::sync::Arc::new(VolumeStore::new(root.to_owned(), Vec::new()));
+    next.hold(&root.join(CLUSTER).join("db/0@7-0")).await.unwrap();
+    let names = fs::read_dir(&folder).unwrap().map(|file| file.unwrap().file_name());
+    assert_eq!(Vec::from_iter(names), ["new"]);
+}
+
 #[test]
 fn failed_rename_brings_all_old_volumes_back() {
     let (host, all, terms) = prepare(Purpose::Restore);

@@ -148,3 +148,17 @@ fn claim_is_lost_only_if_nobody_has_deleted_or_released_it() {
     VolumeStore::delete(&site.local.store, &claim).unwrap();
     assert_eq!(site.scan(), Scan { claims: Some(BTreeMap::new()), ..Scan::default() });
 }
+
+#[tokio::test]
+async fn deleted_claim_stays_missing_until_it_is_restored() {
+    let (site, job) = (Site::with_rows("good"), job_of(&key(CLAIM)).unwrap());
+    let captured = site.local.capture(&of_claim("1")).await.unwrap();
+    assert!(site.scan().missing.is_empty());
+    site.claims.cluster().claims.clear();
+    for _ in 0..2 {
+        assert_eq!(site.scan().missing, [CLAIM]);
+        assert_eq!(site.local.store.missing_claim(&job).unwrap(), Some(key(CLAIM)));
+    }
+    site.local.place(&restore(&captured, 9)).await.unwrap();
+    assert!(site.scan().missing.is_empty() && site.rows() == "good");
+}
