@@ -174,11 +174,15 @@ impl HostScript {
     ) -> Result<String, Box<dyn Error>> {
         let mut out = String::new();
         match command {
-            // copy [cleared=SPEC] [drafted=true]: updates wait for a copy of the data, except the one to this spec.
+            // copy [cleared=SPEC] [drafted=true] [left=SPEC]: updates wait for a copy of the data, except the one to this spec.
+            // That one has left the versions from `left` on, by a rollback with data.
             "copy" => {
                 let cleared = Revision(args.take_key("cleared").unwrap_or("0").parse()?);
                 let is_drafted = args.take_key("drafted").is_some();
-                let rule = agent::reconcile::CopyRule { cleared, is_drafted, ..Default::default() };
+                let left = args.take_key("left").map(str::parse::<u64>).transpose()?;
+                let left = left.map(|update| Revision(update)..cleared);
+                let rule =
+                    agent::reconcile::CopyRule { cleared, is_drafted, left, ..Default::default() };
                 self.host.copy_rules = [((key(0).deployment, key(0).cluster), rule)].into();
             }
             // users: prints what the plan says about the users of the data.

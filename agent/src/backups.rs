@@ -122,8 +122,6 @@ pub(crate) struct BackupRunner<D: Disk> {
     /// The work on backups: at most one verification or sample, and one piece of another kind.
     running: Vec<backing_up::Running>,
     restores: BTreeMap<Key, restoring::OpenRestore>,
-    /// The end of each wait of a chart for its order after a restore.
-    chart_deadlines: BTreeMap<Key, Instant>,
     copying: BTreeMap<Key, before_update::CopyWork>,
     /// Whether copies from before updates have to give their room back.
     lacks_room: bool,
@@ -161,7 +159,6 @@ impl<D: Disk> BackupRunner<D> {
             attempts: BTreeMap::new(),
             running: Vec::new(),
             restores: BTreeMap::new(),
-            chart_deadlines: BTreeMap::new(),
             copying: BTreeMap::new(),
             lacks_room: false,
             users: BTreeMap::new(),
@@ -246,7 +243,7 @@ impl<D: Disk> BackupRunner<D> {
         let planned = planned.map(|at| Instant::now() + Duration::from_millis(at.since_ms(now)));
         self.release_copies();
         // Jobs that were down for that work have to start again.
-        let given_up = (self.follow_updates(now) | self.release_charts()).then(Instant::now);
+        let given_up = self.follow_updates(now).then(Instant::now);
         self.save().await;
         self.discard_unused_sets();
         let unsaved = (self.journal != self.saved).then_some(self.save_at);

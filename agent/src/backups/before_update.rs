@@ -74,6 +74,7 @@ impl<D: Disk> BackupRunner<D> {
                 let CopyEventKind::Blocked(failure) = &event.kind else { return None };
                 (event.before == terms.revision).then(|| failure.to_string())
             });
+            let restore = self.journal.restores.get(key);
             let rule = CopyRule {
                 is_off: terms.mode == BeforeUpdate::Never,
                 cleared: if work.is_some() { Default::default() } else { entry.update.cleared },
@@ -81,6 +82,7 @@ impl<D: Disk> BackupRunner<D> {
                 good: entry.update.good.clone(),
                 failure,
                 is_drafted: work.is_some_and(|work| work.phase >= Phase::Drafted),
+                left: restore.and_then(|restore| restore.left_versions(terms.revision)),
             };
             Some((key.clone(), rule))
         };

@@ -5,6 +5,7 @@
 mod local_copy;
 mod steps;
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -30,6 +31,8 @@ pub(super) struct SavedRestore {
     pub(super) done_id: u64,
     /// Whether the deployment's charts have to stay at zero pods.
     pub(super) holds_charts: model::Added<1839, bool>,
+    /// For a copy from before an update: the spec revisions from that update up to the one that control wanted.
+    pub(super) left: model::Added<1838, Option<Range<Revision>>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -121,6 +124,13 @@ impl SavedRestore {
             self.break_off("the restore was cancelled before the dump was loaded");
         }
         (self.is_ordered, self.chosen, self.downloads) = (false, None, None);
+        self.holds_charts.0 = false;
+    }
+
+    /// See [`CopyRule::left`](crate::reconcile::CopyRule::left). Control may ask for such a version again.
+    pub(super) fn left_versions(&self, wanted: Revision) -> Option<Range<Revision>> {
+        let is_in_place = self.id <= self.done_id && self.stage != Stage::Undone;
+        self.left.0.clone().filter(|left| is_in_place && !left.contains(&wanted))
     }
 
     pub(super) fn break_off(&mut self, reason: &str) {

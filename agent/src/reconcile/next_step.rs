@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use guard::spec::ChartStep;
-use guard::state::{ExitReason, GuardPhase};
+use guard::state::{ExitReason, GuardPhase, ReleaseState};
 use model::{ChartCleanup, DriverKind, RestartPolicy, Workload};
 
-use super::failure::count;
+use super::failure::{count, earlier_failed};
 use super::job::JobReconciler;
 use super::pull::{awaits_pull, is_return};
 use super::start_order::has_completed;
@@ -30,6 +30,13 @@ impl JobReconciler<'_> {
         if self.input.agent_state.is_disk_full() {
             return None;
         }
+        if self.input.suspended.contains_key(self.key)
+            && self.is_at_zero()
+            && self.job.update.earlier.attempt == 0
+        {
+            // A new order has erased the note that this version is due again.
+            self.note(earlier_failed(self.key, &self.job, true, self.input.now_boot_ms));
+        }
         let goal = part.goal.as_ref().filter(|goal| !self.has_arrived(order, goal));
         let exit = self.found.and_then(|found| found.exit.as_ref());
         let resumes =
@@ -38,6 +45,9 @@ impl JobReconciler<'_> {
             // The jobs of a switch that is half done may exclude each other. A crash leads to the fallback.
             Role::Held if matches!(self.job.stage(), Some(Stage::Overtaken { .. })) => None,
             Role::Held if !self.is_up() && !resumes && !self.is_due_again(goal) => None,
+            Role::Ordered if self.resumes_first(order, goal) => {
+                self.resume(order, goal).or_else(|| self.start(order, goal))
+            }
             Role::Ordered => self.start(order, goal).or_else(|| self.resume(order, goal)),
             _ => self.start(order, goal),
         });
@@ -59,6 +69,7 @@ impl JobReconciler<'_> {
         let is_ordered = order.asks_for(workload);
         if !self.has_backed_off(order, is_ordered)
             || !self.input.has_images(workload)
+            || self.is_left(order, workload)
             || is_ordered && self.input.unusable_secrets.contains_key(self.key)
             || is_ordered && self.awaits_pull(order)
         {
@@ -95,6 +106,36 @@ impl JobReconciler<'_> {
 
     pub(super) fn awaits_pull(&self, order: &AcceptedOrder) -> bool {
         awaits_pull(self.input, (self.key, &self.job), order)
+    }
+
+    fn is_at_zero(&self) -> bool {
+        let release = self.found.and_then(|found| found.release.as_ref());
+        release == Some(&ReleaseState::Ended(ChartCleanup::Suspend))
+    }
+
+    /// Whether a good chart that the agent has kept down gets one start before its update, whose hooks may need its pods.
+    fn resumes_first(&self, order: &AcceptedOrder, goal: &Workload) -> bool {
+        let versions = self.job.launched_under(order).zip(self.job.last_good.as_ref());
+        self.is_at_zero()
+            && self.job.update.earlier.attempt == 1
+            && versions.is_some_and(|(last, good)| last.runs_like(good))
+            && !is_return((&self.job, self.found), order, goal)
+    }
+
+    /// Whether this is the version of a chart that a rollback with data has left.
+    pub(super) fn is_left(&self, order: &AcceptedOrder, workload: &Workload) -> bool {
+        if workload.driver != DriverKind::Helm {
+            return false;
+        }
+        let place = (self.key.deployment.clone(), self.key.cluster.clone());
+        let rule = self.input.copy_rules.get(&place);
+        let Some(left) = rule.and_then(|rule| rule.left.as_ref()) else { return false };
+        let (ordered, rules) = (order.scheduled.workload.spec_revision, &self.job.update.rules);
+        let is_plain_restore =
+            ordered == left.end && !*rules.is_rollback && rules.rolls_back.is_none();
+        left.contains(&workload.spec_revision)
+            && !is_plain_restore
+            && (left.contains(&ordered) || !order.asks_for(workload))
     }
 
     /// Restarts the version before while `goal` cannot start.

@@ -25,6 +25,7 @@ pub(super) fn report(
     let has_ordered_ports = ready_copy(reconciler, order).filter(|_| phase != Phase::Running);
     let error = (download.and_then(stall).or_else(|| error(reconciler, order)))
         .or_else(|| pull(reconciler, order, download?));
+    let error = with_left_version(reconciler, order, error);
     let report = Report {
         key: reconciler.key.clone(),
         assignment: order.assignment,
@@ -45,6 +46,22 @@ pub(super) fn report(
     if reconciler.job.reported.as_ref() != Some(&report) {
         reconciler.note(StateRecord::Reported { report });
     }
+}
+
+/// Adds the reason why no version of a chart runs while its rollback with data cannot start.
+fn with_left_version(
+    reconciler: &JobReconciler<'_>,
+    order: &AcceptedOrder,
+    error: Option<JobError>,
+) -> Option<JobError> {
+    const WHY: &str =
+        "stays down, because the version before the rollback would change the restored data";
+    let launch = reconciler.job.launch.as_ref().filter(|_| order.scheduled.active);
+    if reconciler.is_up() || !launch.is_some_and(|last| reconciler.is_left(order, &last.workload)) {
+        return error;
+    }
+    let explained = error.map(|error| JobError { text: format!("{WHY}; {}", error.text), ..error });
+    explained.or_else(|| Some(wait(WHY.to_owned())))
 }
 
 /// Whether the copy that is ready has the order's ports; `None` if there is none.

@@ -402,3 +402,22 @@ async fn jobs_that_keep_their_orders_are_down_from_the_exchange_until_the_restor
     site.send_orders();
     assert!(site.runner.suspended().is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_rollback_with_data_leaves_the_version_of_the_update() {
+    for (wanted, is_left) in [(20, false), (30, true), (10, true)] {
+        let mut site = shop(BeforeUpdate::Optional, false).await;
+        assert!(site.update(20, 20).await);
+        let step = RestoreStep::Exchange.into();
+        site.restore = Some(v1::RestoreOrder { step, ..site.restore_of_first_copy(30) });
+        site.set_terms(|terms| terms.revision = Revision(wanted));
+        site.pass_minutes(1).await;
+        site.set_terms(|terms| terms.revision = Revision(40));
+        site.restore = None;
+        site.send_orders();
+        site.pass_minutes(DAY).await;
+        site.restart().await;
+        let left = site.runner.copy_rules().into_values().next().unwrap().left.unwrap();
+        assert_eq!(left.contains(&Revision(20)), is_left, "{wanted}");
+    }
+}

@@ -6,14 +6,13 @@ use super::*;
 use crate::reconcile::ChartUsers;
 
 #[tokio::test(start_paused = true)]
-async fn chart_is_down_from_the_exchange_until_its_rollback_can_start() {
+async fn chart_is_down_from_the_exchange_until_the_order_ends() {
     let update = Some(UpdateTerms { revision: Revision(20), ..UpdateTerms::default() }).into();
     let mut site = Site::new(BackupOrder { hold: true, update, ..hourly() }).await;
     let [tenant, deployment, cluster, application] =
         ["acme", "shop", "north", "db"].map(|name| Name::new(name).unwrap());
     let job = JobKey { tenant, deployment, cluster, application, slot: Slot::Partition(0) };
-    let charts = ChartUsers { has_pods: true, is_downloading: true, ordered: Revision(20) };
-    site.users.charts = Some(charts);
+    site.users.charts = Some(ChartUsers { has_pods: true });
     site.restore = Some(v1::RestoreOrder {
         id: 21,
         deployment: "shop".to_owned(),
@@ -29,15 +28,12 @@ async fn chart_is_down_from_the_exchange_until_its_rollback_can_start() {
     site.restart().await;
     assert!(site.runner.holds_chart(&job));
 
-    site.users.charts = Some(ChartUsers { has_pods: false, ..charts });
+    site.users.charts = Some(ChartUsers { has_pods: false });
     site.send_orders();
     site.pass_minutes(1).await;
     assert_eq!(site.restore_report.state(), State::Done);
+    assert!(site.runner.holds_chart(&job));
     site.restore = None;
     site.send_orders();
-    site.pass_minutes(5).await;
-    assert!(site.runner.holds_chart(&job));
-    site.users.charts = Some(ChartUsers { ordered: Revision(20), ..ChartUsers::default() });
-    site.pass_minutes(1).await;
     assert!(!site.runner.holds_chart(&job));
 }

@@ -3,6 +3,7 @@
 //! The backup runner makes the copy. It gives each deployment a [`CopyRule`], and follows the [`DataUsers`] of each plan.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use model::{DriverKind, JobKey, Name, Revision, VolumeId, Workload};
 
@@ -40,6 +41,8 @@ pub struct CopyRule {
     pub failure: Option<String>,
     /// Whether the first pass of a copy, which stops no job, is done.
     pub is_drafted: bool,
+    /// The spec revisions that a rollback with data has left. A chart of these would ruin the restored data again.
+    pub left: Option<Range<Revision>>,
 }
 
 /// An update that waits only for its copy.
