@@ -27,6 +27,7 @@
 //! | `fallback` | a group that was healthy on a host runs completely again after bad updates, power cuts and lost links; a successor never overlaps | each start and after each bound, in runs with bad updates |
 //! | `certified` | nothing uncertified reaches production, and a revoked version is flagged | each entry |
 //! | `volumes` | no volume is emptied or left behind without a command that says so | each entry |
+//! | `claims` | no order deletes the claims of a chart unasked, or uninstalls it because of a loss or a restore | each entry |
 //! | `data` | no job starts on empty or older data without a command or failover that says so, nor without a loss that is shown or accepted; `data/backups` has the rules for backups | each start |
 //! | `downgrade` | after a restore no job returns to the backup's spec, unless a person has gone back to it | each set of orders |
 //! | `pruning` | the widest prune keeps the versions and images of all deployments and their histories | the end |
@@ -37,6 +38,7 @@ mod acknowledged;
 mod capacity;
 mod certified;
 mod changes;
+mod claims;
 mod clock;
 mod commits;
 mod convergence;
@@ -210,6 +212,7 @@ impl ModelSimulation {
             ("waves", waves::begin_over_healthy_ones(state, applied)),
             ("certified", certified::in_production(&mut oracles.admitted, state, applied)),
             ("volumes", volumes::kept(&mut oracles.data_hosts, state, command, applied)),
+            ("claims", claims::kept(state, command, applied)),
             ("commits", commits::in_order(applied)),
             ("clock", clock::goes_on(oracles, state)),
             ("fence", fence::reports_in_force(command, applied)),

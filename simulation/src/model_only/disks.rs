@@ -15,6 +15,8 @@ pub(crate) struct DiskCopy {
     mark: DataMark,
     /// A job has created it after a restore, under an order of the lost history. Only its agent can tell control.
     pub(crate) is_unannounced: bool,
+    /// Its facts, if it is the claim of a chart.
+    pub(crate) claim: model::ClaimFacts,
 }
 
 /// The copies on all hosts. They outlast restores.
@@ -84,7 +86,8 @@ impl ModelSimulation {
                 let revision = applied.outcome.revision;
                 let writes = self.oracles.data.write(key, revision);
                 let mark = DataMark { revision, ..DataMark::default() };
-                self.disks.insert(key.clone(), DiskCopy { writes, mark, is_unannounced: false });
+                let copy = self.disks.entry(key.clone()).or_default();
+                (copy.writes, copy.mark, copy.is_unannounced) = (writes, mark, false);
             }
         }
     }
@@ -121,8 +124,10 @@ impl ModelSimulation {
         let Some(agent) = &self.hosts[host].agent else { return };
         let (tenant, host) = self.hosts[host].at.clone();
         let own = self.disks.iter().filter(|(key, _)| (&key.tenant, &key.host) == (&tenant, &host));
-        let copies =
-            own.map(|(key, copy)| FoundCopy { key: key.clone(), mark: copy.mark, is_empty: false });
+        let copies = own.map(|(key, copy)| {
+            let mark = if key.id.claim().is_some() { DataMark::default() } else { copy.mark };
+            FoundCopy { key: key.clone(), mark, is_empty: false }
+        });
         let mut running = Vec::new();
         for (key, found) in agent.found.iter().filter(|(_, found)| found.is_up()) {
             let Some(launch) = agent.memory.job(key).and_then(|job| job.launch.as_ref()) else {

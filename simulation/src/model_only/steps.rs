@@ -132,6 +132,7 @@ impl ModelSimulation {
         if started {
             self.stats.starts += 1;
             self.check_start(host, key);
+            self.create_claims(host, key, workload);
             self.write_volumes(host, key, (model::Revision(assignment.0), workload));
         }
         result.map(|()| true)

@@ -7,6 +7,7 @@ mod backups;
 mod bad_updates;
 mod breaking_change;
 mod catalog;
+mod claims;
 mod databases;
 mod features;
 mod forwards;

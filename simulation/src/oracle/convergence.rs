@@ -182,6 +182,9 @@ fn hosts(world: &ModelSimulation, state: &State) -> OracleResult {
         if trusted && deleting.any(|(key, _)| state.users_of_volume(key).next().is_none()) {
             return Err(format!("host {number} has a volume to delete"));
         }
+        if trusted && !world.unreported_claims(state, number).is_empty() {
+            return Err(format!("host {number} has a claim to report"));
+        }
         if !agent.busy.is_empty() {
             return Err(format!("host {number} is busy with {:?}", agent.busy));
         }

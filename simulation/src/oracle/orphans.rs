@@ -42,7 +42,13 @@ pub(super) fn none(state: &State, changes: &[RowChange]) -> OracleResult {
     let hosts = state.hosts.iter().map(|((tenant, _), _)| tenant);
     let clusters = state.clusters.iter().map(|((tenant, _), _)| tenant);
     let deployments = state.deployments.iter().map(|((tenant, _), _)| tenant);
-    match hosts.chain(clusters).chain(deployments).find(|of| !state.tenants.contains(of)) {
+    let claims = state.volumes.iter().filter_map(|(key, _)| key.id.claim().map(|_| &key.tenant));
+    match hosts
+        .chain(clusters)
+        .chain(deployments)
+        .chain(claims)
+        .find(|of| !state.tenants.contains(of))
+    {
         Some(tenant) => Err(format!("something of tenant {tenant} outlived it")),
         None => Ok(()),
     }

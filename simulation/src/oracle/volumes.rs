@@ -69,6 +69,7 @@ pub(super) fn kept(
         let was_lost = matches!(&change.before, Some(Row::Volume(copy)) if copy.is_lost());
         if is_gone
             && !was_lost
+            && !may_vanish(state, command, key, change.before.as_ref())
             && !is_deleting(&change.before)
             && state.host(&key.tenant, &key.host).is_some()
         {
@@ -129,8 +130,41 @@ fn deletes(command: &Command, state: &State, key: &VolumeKey) -> bool {
         VolumeCommand::DeleteWithDeployment { tenant, deployment, .. } => {
             (tenant, deployment) == (&key.tenant, &key.deployment)
         }
+        VolumeCommand::ReportClaims { .. } => {
+            is_deleted_with_owner(state, &key.tenant, &key.deployment)
+        }
         _ => false,
     }
+}
+
+/// Whether a tenant is being deleted, or a deployment with its volumes.
+pub(super) fn is_deleted_with_owner(state: &State, tenant: &Name, deployment: &Name) -> bool {
+    let mut conditions =
+        state.deployment(tenant, deployment).into_iter().flat_map(|row| row.conditions.iter());
+    conditions.any(|condition| condition.kind == "DeletesVolumes")
+        || state.tenants.get(tenant).is_none_or(|row| row.meta.deletion.is_some())
+}
+
+/// Whether a claim goes with its Kubernetes, or has vanished while no release needed its data.
+fn may_vanish(state: &State, command: &Command, key: &VolumeKey, before: Option<&Row>) -> bool {
+    let Some(Row::Volume(copy)) = before else { return false };
+    let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+    let is_needed = |facts: model::ClaimFacts| {
+        facts.has_data()
+            && !facts.is_unused
+            && state.deployment_clusters.contains(&at)
+            && state.current_copy(key.clone()).is_none_or(|(_, other)| other.used < copy.used)
+            && copy.used > model::Revision(0)
+    };
+    copy.claim.is_some_and(|facts| match command {
+        Command::Infrastructure(command) => {
+            matches!(**command, model::InfrastructureCommand::Report { .. })
+        }
+        Command::Volume(command) => {
+            matches!(**command, VolumeCommand::ReportMissing { .. }) && !is_needed(facts)
+        }
+        _ => false,
+    })
 }
 
 /// Checks that only a request for it leaves the deletion of a deployment's volumes to steps.

@@ -32,7 +32,9 @@ fn restore(command: RestoreCommand) -> Command {
 
 fn found() -> Vec<Command> {
     let policy = BackupPolicy {
-        deployments: ["shop-1", "shop-3"].map(|own| (name(own), BackupMethod::Pause)).into(),
+        deployments: ["shop-1", "shop-3", super::claims::CHART]
+            .map(|own| (name(own), BackupMethod::Pause))
+            .into(),
         schedule: Schedule {
             cron: "0 3 * * *".to_owned(),
             time_zone: String::new(),

@@ -47,6 +47,7 @@ const LATER_FEATURES: &[(Feature, u64)] = &[
     (super::pins::FEATURE, 2),
     (super::site_services::FEATURE, 1),
     (super::host_configs::FEATURE, 3),
+    (super::claims::FEATURE, 4),
 ];
 
 /// The random stream that chooses the seeds.

@@ -120,6 +120,9 @@ fn work(world: &mut ModelSimulation, node: usize, host: usize) {
     let (after, run) = (result(world.hosts[host].kubernetes.as_ref(), (run, operation)), run.id);
     let state = match after {
         Ok(after) if after != world.hosts[host].kubernetes => {
+            if after.is_none() {
+                world.remove_claims(host);
+            }
             world.hosts[host].kubernetes = after;
             return world.hang_up(host, 200);
         }

@@ -190,6 +190,16 @@ const SIGNS: &[Sign] = &[
         let done = model::RestoreProgress::Done;
         matches!(restore_of(command), Some(RestoreCommand::Report { progress, .. }) if *progress == done)
     }),
+    ("claims", "one is unused", |_, state| {
+        state.volumes.iter().any(|(_, copy)| copy.claim.is_some_and(|facts| facts.is_unused))
+    }),
+    ("claims", "one outlasts its deployment", |_, state| {
+        let mut claims = state.volumes.iter().filter(|(_, copy)| copy.claim.is_some());
+        claims.any(|(key, _)| state.deployment(&key.tenant, &key.deployment).is_none())
+    }),
+    ("claims", "one is lost", |_, state| {
+        state.volumes.iter().any(|(_, copy)| copy.claim.is_some() && copy.is_lost())
+    }),
     ("stopAfter", "a wait ends", |command, _| matches!(command, Command::EndStopWait(_))),
     ("restores", "a `stop` job waits for a host that has not reported", |_, state| {
         let mut waits = state.hosts.iter().filter_map(|(at, _)| state.next_stop_wait(&at.0, &at.1));
