@@ -487,6 +487,7 @@ export type BackupDump = {
   dump: string[];
   load: string[];
   without_files: boolean;
+  pod: string;
 };
 
 export type BackupEntry = {
@@ -1631,6 +1632,9 @@ export type HostReplacement = {
   host_paths: string[];
   allow: string[];
   keeps_name?: boolean;
+  import_command?: string;
+  agent_command?: string;
+  kubernetes_command?: string;
 };
 
 export type HostRun = {
@@ -3706,6 +3710,9 @@ export type StoredVolume = {
   host_path?: string;
   changed_files: string[];
   export_warning?: string;
+  claim?: string;
+  backup_obstacle?: string;
+  is_foreign: boolean;
 };
 
 export type Strategy = {
