@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::retry::Backoff;
 use storage::disk::real::RealDisk;
 use tokio::time::sleep;
 
@@ -14,7 +15,7 @@ use crate::machine::HostKubernetes;
 /// Pause after an attempt. The API server may be starting, or the disk may still be full.
 const PAUSE: Duration = Duration::from_secs(10);
 /// Each attempt creates pods, and containerd may never have been told about the mirror.
-const PAUSE_MAX: Duration = Duration::from_secs(120);
+const BACKOFF: Backoff = Backoff::new(PAUSE, Duration::from_secs(120));
 
 /// Runs until it is dropped, if there is a mirror.
 pub(super) async fn run(
@@ -34,11 +35,11 @@ pub(super) async fn run(
 async fn keep_restoring(images: &StoredImages<RealDisk>, cluster: &Kubernetes) {
     loop {
         images.layer_missed().await;
-        let mut pause = PAUSE;
+        let mut failures = 0;
         while let Err(error) = restore_images(cluster, &images.served().await).await {
             tracing::info!(%error, "could not bring back the images of pods yet");
-            sleep(pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            sleep(BACKOFF.pause(failures)).await;
+            failures += 1;
         }
         sleep(PAUSE).await;
     }

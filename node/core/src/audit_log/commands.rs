@@ -1,7 +1,6 @@
 //! The action, the resource and the details of each command.
 //!
-//! Commands hold secrets, their hashes and the values of variables. So each detail is named here, and the matches have no
-//! wildcard: a new command does not compile until it has an arm.
+//! Commands hold secrets and values of variables, so each detail is named here, and no match has a wildcard.
 
 mod catalog;
 
