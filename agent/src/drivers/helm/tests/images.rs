@@ -131,6 +131,7 @@ async fn operator_reaches_only_the_pods_of_the_release() {
     assert_eq!(Vec::from_iter(listed.iter().map(|pod| &pod.name)), ["db-0"]);
     let place = |pod: &str| api::v1::PodContainer { pod: pod.to_owned(), ..Default::default() };
     let (own, other, job) = (place("db-0"), place("other-0"), &cluster.job);
+    fs::write(cluster.folder.path().join("log"), "2026-01-01T00:00:00Z no database\n").unwrap();
     let log = Pods::log(&cluster.driver, job, &own, false).await.unwrap();
     let read = guard::logs::read(log.folder(), LogStream::Stdout, LogPosition::default(), 100);
     assert_eq!(read.unwrap().bytes, b"no database\n");
