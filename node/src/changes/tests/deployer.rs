@@ -313,7 +313,7 @@ async fn deployer_sets_a_tag_without_the_chart_and_the_other_values() {
         ("ann", keep(), ("auth.password", "first-Pw"), ""),
         ("ci", keep(), ("image.tag", "2"), ""),
         ("ci", keep(), ("size", "2"), "other values"),
-        ("ci", keep(), ("auth.password", "second-Pw"), "a password of a chart"),
+        ("ci", keep(), ("auth.password", "second-Pw"), "other values"),
     ] {
         let Ask::Deploy(mut asked) = deploy("new", source, false) else { unreachable!() };
         let north =
