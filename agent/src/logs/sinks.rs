@@ -38,9 +38,11 @@ use tokio::task::JoinSet;
 
 use self::delivery::SinkFailure;
 use self::pods::PodCollectors;
+use self::positions::PositionFiles;
 use self::worker::SinkWorker;
 use super::Masks;
 use crate::config::LogForwardingConfig;
+use crate::driver::JobId;
 use crate::host::naming::{
     FORMER_LOGS, FORMER_POD_LOGS, LOG_LABEL, LOG_OWNER, LOG_SINKS, POD_LOGS,
 };
@@ -173,6 +175,19 @@ impl LogSinks {
         match blocking(move || write_orders(&folder, &orders)).await {
             Ok(()) => self.is_unsaved = false,
             Err(error) => tracing::warn!(%error, "could not save the log sinks of this host"),
+        }
+    }
+
+    /// Deletes the logs of former pods that all sinks have, except those of the `resuming` jobs.
+    pub(crate) async fn delete_sent(&self, data: &Path, boot_id: &str, resuming: Vec<JobId>) {
+        let files = self.sinks.keys().map(|id| PositionFiles::new(data, id, boot_id));
+        let (files, data) = (Vec::from_iter(files), data.to_owned());
+        let delete = move || {
+            let sinks = Vec::from_iter(files.iter().map(PositionFiles::load));
+            pods::delete_sent(&data, &sinks, &resuming)
+        };
+        if let Err(error) = blocking(delete).await {
+            tracing::debug!(%error, "could not delete the logs of former pods");
         }
     }
 

@@ -6,12 +6,13 @@ use std::sync::atomic::Ordering;
 
 use api::v1;
 use futures::FutureExt;
-use model::{Component, DriverKind, Facts, JobKey, Name, Revision, Version};
+use model::{ChartCleanup, Component, DriverKind, Facts, JobKey, Name, Revision, Version};
 use storage::Disk;
 
 use super::AgentLoop;
+use crate::driver::ReleaseState;
 use crate::host::{add_component, naming};
-use crate::logs::sinks::pods::WantedRelease;
+use crate::logs::sinks::pods::{self, WantedRelease};
 use crate::logs::sinks::{ForwardingHost, LogSinks, SinkOrder, label::label_logs};
 use crate::reconcile::ActiveStep;
 
@@ -35,12 +36,18 @@ impl<D: Disk> AgentLoop<D> {
         self.log_sinks.save(&self.config.data).await;
     }
 
-    /// Repeats the writes for which the disk had no room.
+    /// Repeats the writes for which the disk had no room, and deletes the logs of former pods.
     pub(super) async fn repair_forwarding(&mut self) {
         if !self.log_sinks.is_empty() {
             label_logs(&self.config.data, self.running_versions()).await;
         }
         self.log_sinks.save(&self.config.data).await;
+        if self.deps.driver.pods().is_some() && self.orders_received {
+            let jobs = self.log.state().jobs().filter_map(|(key, _)| naming::job_id(key));
+            let resuming = jobs.filter(|job| !self.log_sinks.pods.has_listed(job)).collect();
+            let boot_id = self.deps.driver.boot_id();
+            self.log_sinks.delete_sent(&self.config.data, &boot_id, resuming).await;
+        }
     }
 
     /// Copies the output of the releases that a sink wants.
@@ -50,6 +57,14 @@ impl<D: Disk> AgentLoop<D> {
         }
         let mut wanted = BTreeMap::new();
         for (key, _) in self.log.state().jobs() {
+            if let Some(found) = self.found.get(key)
+                && let Some(ReleaseState::Ended(ending)) = &found.release
+                && matches!(ending, ChartCleanup::Uninstall { delete_claims: true, .. })
+                && let Some(job) = naming::job_id(key)
+            {
+                pods::delete_logs(&self.config.data, &job);
+                continue;
+            }
             let Some(workload) = self.started_workload(key) else { continue };
             let is_own_chart =
                 workload.driver == DriverKind::Helm && key.tenant == self.deps.tenant;

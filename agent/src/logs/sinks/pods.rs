@@ -1,7 +1,7 @@
 //! Copies the output of the pods of releases into log files, which the sinks read like those of guards.
 //!
 //! Each release that a sink wants has a task. It lists the containers when a pod changes, and keeps a folder for each.
-//! The folder of a pod that is gone moves to the former logs, of which only the newest are kept.
+//! The folder of a pod that is gone moves to the former logs, where it stays until the sinks have it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,10 +17,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::label::LogLabel;
+use super::positions::Positions;
 use crate::driver::pods::{ContainerOutput, Pods, StartedContainer};
 use crate::driver::{Cause, Driver, DriverError, JobId};
 use crate::drivers::guarded::former::prune;
-use crate::host::naming::{FORMER_POD_LOGS, POD_LOGS};
+use crate::host::naming::{self, FORMER_POD_LOGS, POD_LOGS};
 
 /// Containers that are followed at once, each by a process. Further ones are read in turns.
 const FOLLOWED_MAX: usize = 24;
@@ -56,6 +57,7 @@ impl Default for Turns {
 
 struct ReleaseTask {
     wanted: watch::Sender<WantedRelease>,
+    has_listed: Arc<AtomicBool>,
     /// Dropping the set ends the task and its processes.
     _task: JoinSet<()>,
 }
@@ -72,6 +74,11 @@ pub(crate) struct PodCollectors {
 impl PodCollectors {
     pub(crate) fn has(&self, job: &JobId) -> bool {
         self.releases.contains_key(job)
+    }
+
+    /// Whether the former logs of a job are known to be of pods that are gone.
+    pub(crate) fn has_listed(&self, job: &JobId) -> bool {
+        self.releases.get(job).is_some_and(|task| task.has_listed.load(Ordering::Relaxed))
     }
 
     /// Starts and ends tasks until they match the releases.
@@ -93,6 +100,7 @@ impl PodCollectors {
             }
             let (sender, receiver) = watch::channel(release);
             let (data, turns) = (data.to_owned(), self.turns.clone());
+            let has_listed = Arc::<AtomicBool>::default();
             let collector = Collector {
                 data,
                 job: job.clone(),
@@ -101,8 +109,8 @@ impl PodCollectors {
                 is_stale: false.into(),
             };
             let mut task = JoinSet::new();
-            task.spawn(Box::pin(collector.run(driver.clone())));
-            self.releases.insert(job, ReleaseTask { wanted: sender, _task: task });
+            task.spawn(Box::pin(collector.run(driver.clone(), has_listed.clone())));
+            self.releases.insert(job, ReleaseTask { wanted: sender, has_listed, _task: task });
         }
     }
 }
@@ -127,7 +135,7 @@ struct Collector {
 }
 
 impl Collector {
-    async fn run(self, driver: Arc<dyn Driver>) {
+    async fn run(self, driver: Arc<dyn Driver>, has_listed: Arc<AtomicBool>) {
         let Some(pods) = driver.pods() else { return };
         let (mut known, mut copies) =
             (BTreeMap::<String, Progress>::new(), FuturesUnordered::new());
@@ -143,6 +151,7 @@ impl Collector {
                     for (container, progress) in self.due(containers, &mut known) {
                         copies.push(self.copy(pods, container, progress));
                     }
+                    has_listed.store(true, Ordering::Relaxed);
                     lists.push(self.list(pods, Some(listed_at)));
                 }
             }
@@ -278,6 +287,30 @@ fn names_in(folder: &Path) -> Vec<String> {
 pub(crate) fn has_logs(data: &Path, job: &JobId) -> bool {
     let folders = [POD_LOGS, FORMER_POD_LOGS].into_iter();
     folders.flat_map(|folder| names_in(&data.join(folder))).any(|name| is_of(&name, job))
+}
+
+/// Deletes all output of a job's pods.
+pub(crate) fn delete_logs(data: &Path, job: &JobId) {
+    for folder in [POD_LOGS, FORMER_POD_LOGS].map(|folder| data.join(folder)) {
+        for name in names_in(&folder).into_iter().filter(|name| is_of(name, job)) {
+            drop(fs::remove_dir_all(folder.join(name)));
+        }
+    }
+}
+
+/// Deletes the former logs that no sink waits for. The `resuming` jobs keep theirs, or their pods' lines would be sent again.
+pub(super) fn delete_sent(data: &Path, sinks: &[Positions], resuming: &[JobId]) -> io::Result<()> {
+    let former = data.join(FORMER_POD_LOGS);
+    for folder in names_in(&former).into_iter().map(|name| former.join(name)) {
+        let is_needed = LogLabel::read(&folder)?.is_some_and(|label| {
+            naming::job_id(&label.key).is_some_and(|job| resuming.contains(&job))
+                || sinks.iter().any(|sink| sink.awaits(&label))
+        });
+        if !is_needed {
+            fs::remove_dir_all(folder)?;
+        }
+    }
+    Ok(())
 }
 
 /// Moves the chosen logs to the former ones.

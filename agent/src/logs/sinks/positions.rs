@@ -14,7 +14,7 @@ use guard::logs::stem;
 use model::{JobKey, Name};
 use serde::{Deserialize, Serialize};
 
-use super::label::{Offset, STREAMS};
+use super::label::{LogLabel, Offset, STREAMS};
 use crate::host::naming::{
     self, FORMER_LOGS, FORMER_POD_LOGS, JOBS, LOG_LABEL, LOG_SINKS, POD_LOGS, SENT,
 };
@@ -57,6 +57,15 @@ pub(super) struct Positions {
     pub(super) logs: BTreeMap<String, Cursor>,
     /// Lines that the sink has rejected, and not been told about.
     pub(super) rejected: u64,
+}
+
+impl Positions {
+    /// Whether the sink may lack lines of a former log.
+    pub(super) fn awaits(&self, log: &LogLabel) -> bool {
+        let wanted = self.deployments.as_ref().filter(|names| !names.is_empty());
+        wanted.is_none_or(|names| names.contains(&log.key.deployment))
+            && self.logs.get(&log.id).is_none_or(|cursor| cursor.state != LogState::Sent)
+    }
 }
 
 /// The files of one sink.

@@ -148,7 +148,17 @@ fn lines_of_a_pod_are_masked_and_outlast_it_and_its_agent() {
         Arc::new(crate::drivers::fake::FakeHost::new().driver());
     PodCollectors::default().follow(BTreeMap::new(), &driver, folder.data.path());
     assert!(!dir.exists());
+    let (data, job) = (folder.data.path(), naming::job_id(&key("shop")).unwrap());
+    let is_kept = |resuming: &[JobId]| {
+        let sink = PositionFiles::new(data, &folder.order.id, "second").load();
+        pods::delete_sent(data, &[sink], resuming).unwrap();
+        data.join(FORMER_POD_LOGS).join("shop@1.main").exists()
+    };
+    assert!(is_kept(&[]));
     assert_eq!(folder.send(&mut folder.reader("second")), ["last"]);
+    assert!(folder.send(&mut folder.reader("second")).is_empty());
+    assert!(is_kept(&[job]) && !is_kept(&[]));
+    assert!(folder.send(&mut folder.reader("second")).is_empty(), "no loss is reported");
 }
 
 #[test]
