@@ -34,6 +34,10 @@ pub(crate) struct Claim {
 pub(crate) trait ClaimPause: Send {
     /// Whether nothing can have written since the pause began.
     fn holds(&self) -> bool;
+    /// The time since the freeze or the scale-down.
+    fn age(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
 }
 
 /// The claims of one tenant. All methods but `known`, `released`, `exec` and `is_ready` block.

@@ -97,8 +97,9 @@ impl DiskBackups {
         let locks = self.store.start_locks_of(cluster, &ids_of(sources));
         let no_starts = Vec::from_iter(locks.iter().map(|lock| lock.blocking_write()));
         let writers = self.writers(cluster, sources)?;
+        let pods = self.pause_pods(sources)?;
         // Pods that cannot be frozen take their time to end.
-        let (asked_ms, pods) = (boottime_ms(), self.pause_pods(sources)?);
+        let ending_ms = pods.as_ref().map_or(0, |pause| pause.age().as_millis() as u64);
         let since_ms = boottime_ms();
         let is_late = || boottime_ms().saturating_sub(since_ms) >= self.pause_ms_max;
         if writers.is_empty() && pods.is_none() {
@@ -128,7 +129,7 @@ impl DiskBackups {
             }
             Err(_) => {}
         }
-        copied.map(|()| now_ms.saturating_sub(asked_ms))
+        copied.map(|()| ending_ms + now_ms.saturating_sub(since_ms))
     }
 
     fn pause_pods(&self, sources: &[&Source]) -> Result<Option<Box<dyn ClaimPause>>, BackupError> {

@@ -1,9 +1,9 @@
 //! Freezes pods through their control groups.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
+use std::{fs, io};
 
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
@@ -61,31 +61,31 @@ pub(super) struct Frozen {
 }
 
 impl Frozen {
-    /// `None` unless all processes stand still soon. The links are made in the folder `notes`.
-    pub(super) async fn freeze(groups: Vec<PathBuf>, notes: &Path) -> Option<Self> {
+    /// Fails unless all processes stand still soon. The links are made in the folder `notes`.
+    pub(super) async fn freeze(groups: Vec<PathBuf>, notes: &Path) -> io::Result<Self> {
         let mut watch = Command::new("sh");
         watch.args(["-c", WATCH, "sh"]).args(&groups).process_group(0).kill_on_drop(true);
         let watcher = watch.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().ok();
         let mut frozen = Self { groups, links: Vec::new(), _watcher: watcher };
         for group in &frozen.groups {
-            let link = notes.join(group.file_name()?);
-            fs::create_dir_all(notes)
-                .and_then(|()| std::os::unix::fs::symlink(group, &link))
-                .ok()?;
+            let link = notes.join(group.file_name().ok_or(io::ErrorKind::InvalidInput)?);
+            fs::create_dir_all(notes)?;
+            std::os::unix::fs::symlink(group, &link)?;
             frozen.links.push(link);
         }
         let freezing = async {
             // Version 1 may miss a process at the first attempt.
-            while frozen.groups.iter().all(|group| set(group, "FROZEN", "1")) {
+            loop {
+                frozen.groups.iter().try_for_each(|group| set(group, "FROZEN", "1"))?;
                 if are_still(&frozen.groups) {
-                    return true;
+                    return io::Result::Ok(());
                 }
                 sleep(Duration::from_millis(10)).await;
             }
-            false
         };
-        let is_frozen = timeout(FREEZING_MAX, freezing).await == Ok(true);
-        is_frozen.then_some(frozen)
+        let late = |_| io::Error::other("a process does not stop");
+        timeout(FREEZING_MAX, freezing).await.map_err(late)??;
+        Ok(frozen)
     }
 }
 
@@ -102,14 +102,14 @@ pub(super) fn thaw_noted(notes: &Path) {
 
 fn thaw(link: &Path) {
     // Fails only if the group is gone.
-    set(link, "THAWED", "0");
+    drop(set(link, "THAWED", "0"));
     drop(fs::remove_file(link));
 }
 
-/// Returns whether a group took the value for its version.
-fn set(group: &Path, first: &str, second: &str) -> bool {
+/// Gives a group the value for its version.
+fn set(group: &Path, first: &str, second: &str) -> io::Result<()> {
     let (file, value) = if group.join(V1).exists() { (V1, first) } else { (V2, second) };
-    fs::write(group.join(file), value).is_ok()
+    fs::write(group.join(file), value)
 }
 
 pub(super) fn are_still(groups: &[PathBuf]) -> bool {

@@ -1,6 +1,7 @@
 //! Keeps pods from writing to claims: freezes them where the agent can, and otherwise scales their workloads to zero.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,11 +32,16 @@ const STARTING: Duration = Duration::from_secs(60);
 pub(super) struct PauseHandle {
     pub(super) end: oneshot::Sender<()>,
     pub(super) frozen: Vec<PathBuf>,
+    pub(super) began: Instant,
 }
 
 impl ClaimPause for PauseHandle {
     fn holds(&self) -> bool {
         !self.end.is_closed() && freezer::are_still(&self.frozen)
+    }
+
+    fn age(&self) -> Duration {
+        self.began.elapsed()
     }
 }
 
@@ -148,12 +154,28 @@ impl ClusterClaims {
             }
             pause.end().await;
         });
-        stopped.map(|()| PauseHandle { end, frozen })
+        stopped.map(|began| PauseHandle { end, frozen, began })
     }
 }
 
 fn mounts_any(pod: &Value, keys: &[VolumeKey]) -> bool {
     keys.iter().filter_map(|key| key.id.claim()).any(|claim| mounts(pod, claim))
+}
+
+/// Fails if the end of these pods would complete the deletion of a claim.
+pub(super) fn check_claims_stay(pods: &[&Value], claims: &[Value]) -> Result<(), DriverError> {
+    for (_, namespace, name) in
+        claims.iter().filter(|claim| owners::is_deleted(claim)).map(identity)
+    {
+        if pods.iter().any(|pod| mounts(pod, (namespace, name))) {
+            let message = format!(
+                "claim {namespace}/{name} is being deleted, and would go with its pods, which cannot be frozen; \
+                 to save its data, add the deployment to `live` in the backup policy"
+            );
+            return Err(DriverError::transient(Cause::Running, message));
+        }
+    }
+    Ok(())
 }
 
 impl Pause {
@@ -169,17 +191,19 @@ impl Pause {
         Ok(all)
     }
 
-    async fn stop(&mut self, jobs: &BTreeSet<&JobId>) -> Result<(), DriverError> {
+    /// Returns when the pods began to be held up.
+    async fn stop(&mut self, jobs: &BTreeSet<&JobId>) -> Result<Instant, DriverError> {
         let mut pods = self.pods().await?;
         let active = pods.iter().filter(|pod| is_active(pod));
         let groups: Option<Vec<_>> = active.map(|pod| freezer::group_of(uid(pod))).collect();
-        if let Some(groups) = groups
-            && let Some(frozen) = Frozen::freeze(groups, &self.claims.frozen_path()).await
-        {
-            self.frozen = frozen;
-        } else {
-            self.scale(jobs).await?;
-            let began = Instant::now();
+        let mut began = Instant::now();
+        let frozen = match groups {
+            Some(groups) => Frozen::freeze(groups, &self.claims.frozen_path()).await,
+            None => Err(io::Error::other("the agent does not see the control group of a pod")),
+        };
+        if let Err(error) = frozen.map(|frozen| self.frozen = frozen) {
+            tracing::warn!(%error, "could not freeze pods for a copy; trying to scale them to zero");
+            began = self.scale(jobs).await?;
             while let Some(pod) = pods.iter().find(|pod| is_active(pod)) {
                 if began.elapsed() > WAIT_MAX {
                     return Err(busy(pod, "has not ended"));
@@ -189,10 +213,10 @@ impl Pause {
             }
         }
         self.harmless = pods.iter().map(|pod| uid(pod).to_owned()).collect();
-        Ok(())
+        Ok(began)
     }
 
-    async fn scale(&mut self, jobs: &BTreeSet<&JobId>) -> Result<(), DriverError> {
+    async fn scale(&mut self, jobs: &BTreeSet<&JobId>) -> Result<Instant, DriverError> {
         let (survey, cluster) = (self.claims.survey(None).await?, &self.claims.driver.kubernetes);
         let charts = Vec::from_iter(survey.charts.iter().filter(|chart| jobs.contains(&chart.job)));
         let claims = Vec::from_iter(self.keys.iter().filter_map(|key| survey.get(key)));
@@ -210,15 +234,17 @@ impl Pause {
         if let Some(pod) = writers.find(|pod| !ending.contains(pod)) {
             return Err(busy(pod, "can be neither frozen nor scaled to zero"));
         }
+        check_claims_stay(&ending, &cluster.list("persistentvolumeclaims").await?)?;
         for chart in charts {
             // With `whenScaled: Delete`, the claims would go with the pods.
             super::protect(cluster, &chart.release).await?;
         }
+        let began = Instant::now();
         for workload in workloads {
             self.scaled.push(workload.clone());
             pods::stop(cluster, workload, PAUSED).await?;
         }
-        Ok(())
+        Ok(began)
     }
 
     /// Returns when something may write. A pod is listed well before its first process starts.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::super::pods::{self, PAUSED};
 use super::super::release::HelmRelease;
@@ -82,6 +82,6 @@ impl ClusterClaims {
             let message = "other pods of the chart still run";
             return Err(DriverError::transient(Cause::Running, message));
         }
-        Ok(PauseHandle { end, frozen: Vec::new() })
+        Ok(PauseHandle { end, frozen: Vec::new(), began: Instant::now() })
     }
 }

@@ -167,3 +167,15 @@ fn only_the_workload_of_a_dump_runs_during_its_load() {
     }
     assert!(seclusion::others(&[&app, &db], "typo").is_empty());
 }
+
+#[test]
+fn pods_are_not_scaled_away_from_a_claim_that_is_being_deleted() {
+    let volumes = json!([{ "persistentVolumeClaim": { "claimName": "data" } }]);
+    let pod = json!({ "metadata": { "namespace": "db" }, "spec": { "volumes": volumes } });
+    let check = |name: &str, deleted: Option<&str>| {
+        let metadata = json!({ "namespace": "db", "name": name, "deletionTimestamp": deleted });
+        super::pause::check_claims_stay(&[&pod], &[json!({ "metadata": metadata })])
+    };
+    assert!(check("data", None).is_ok() && check("other", Some("now")).is_ok());
+    assert!(check("data", Some("now")).unwrap_err().to_string().contains("claim db/data"));
+}
