@@ -33,6 +33,8 @@ pub(super) struct SavedRestore {
     pub(super) holds_charts: model::Added<1839, bool>,
     /// For a copy from before an update: the spec revisions from that update up to the one that control wanted.
     pub(super) left: model::Added<1838, Option<Range<Revision>>>,
+    /// The same for the data that this restore replaces.
+    pub(super) left_before: model::Added<1841, Option<Range<Revision>>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -110,7 +112,8 @@ impl SavedRestore {
     pub(super) fn follow(&mut self, order: &v1::RestoreOrder) {
         if self.id != order.id {
             let (done_id, holds_charts) = (self.done_id, self.holds_charts.0.into());
-            *self = Self { id: order.id, done_id, holds_charts, ..Self::default() };
+            let left_before = self.left_of_data().into();
+            *self = Self { id: order.id, done_id, holds_charts, left_before, ..Self::default() };
         }
         self.is_ordered = true;
         if self.is_open() && self.stage == Stage::Untouched && order.step() == RestoreStep::Load {
@@ -129,8 +132,13 @@ impl SavedRestore {
 
     /// See [`CopyRule::left`](crate::reconcile::CopyRule::left). Control may ask for such a version again.
     pub(super) fn left_versions(&self, wanted: Revision) -> Option<Range<Revision>> {
-        let is_in_place = self.id <= self.done_id && self.stage != Stage::Undone;
-        self.left.0.clone().filter(|left| is_in_place && !left.contains(&wanted))
+        self.left_of_data().filter(|left| !left.contains(&wanted))
+    }
+
+    /// The versions that were left for the data that is in place.
+    fn left_of_data(&self) -> Option<Range<Revision>> {
+        let is_done = self.id <= self.done_id && self.stage != Stage::Undone;
+        if is_done { self.left.0.clone() } else { self.left_before.0.clone() }
     }
 
     pub(super) fn break_off(&mut self, reason: &str) {
@@ -236,6 +244,22 @@ fn with_remedy(error: &BackupError) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn version_stays_left_until_another_restore_has_succeeded() {
+        let left = Some(Revision(2)..Revision(5));
+        let mut saved = SavedRestore { left: left.clone().into(), ..SavedRestore::default() };
+        for (id, end) in
+            [(6, SavedRestore::cancel as fn(&mut SavedRestore)), (7, SavedRestore::undo)]
+        {
+            saved.follow(&v1::RestoreOrder { id, ..Default::default() });
+            end(&mut saved);
+            assert_eq!(saved.left_versions(Revision(5)), left);
+        }
+        saved.follow(&v1::RestoreOrder { id: 8, ..Default::default() });
+        saved.finish();
+        assert_eq!(saved.left_versions(Revision(5)), None);
+    }
 
     #[test]
     fn a_server_gets_no_callers_until_its_dump_is_loaded() {
