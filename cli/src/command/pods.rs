@@ -100,8 +100,10 @@ fn choose<'a>(
         None => running.first().copied().filter(|_| running.len() == 1),
     };
     found.ok_or_else(|| {
-        let names = Vec::from_iter(pods.iter().take(NAMED_MAX).map(|pod| pod.name.as_str()));
-        let more = if pods.len() > NAMED_MAX { " and more" } else { "" };
+        // A completed pod has only its log.
+        let usable = if prefers_ready { running } else { Vec::from_iter(pods) };
+        let names = Vec::from_iter(usable.iter().take(NAMED_MAX).map(|pod| pod.name.as_str()));
+        let more = if usable.len() > NAMED_MAX { " and more" } else { "" };
         let remedy = match names[..] {
             [] => "see the reason with `muster status`".to_owned(),
             _ => format!("give --pod with one of {}{more}", names.join(", ")),

@@ -6,7 +6,7 @@ use crate::{
     command::{Session, wait::Poll},
     failure::{Failure, exit},
     parse,
-    render::{age, count, number, visible, word},
+    render::{age, count, job_name, number, visible, word},
     resource_kind::{ListFilter, ResourceKind},
     retry::CallKind,
 };
@@ -47,7 +47,7 @@ pub struct Arguments {
     /// End a restore that has not succeeded, and return to the earlier data
     #[arg(long, conflicts_with_all = ["backup", "allow_newer", "wait", "from", "dump"])]
     cancel: bool,
-    /// Wait until the data is back, at most this long [default: 1h]
+    /// Wait until the data is back and its charts run, at most this long [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1, default_missing_value = "1h", require_equals = true)]
     wait: Option<Duration>,
 }
@@ -210,12 +210,44 @@ pub(in crate::command) async fn wait(
             }
         }
         let Some(first) = pending.first() else {
-            return report(session, host, &rows, (&volumes, since)).await;
+            report(session, host, &rows, (&volumes, since)).await?;
+            return Box::pin(await_charts(session, host, &volumes, poll)).await;
         };
         if !poll.again().await {
             let message = format!("after {} s, {}", span.as_secs(), word(&first["text"]));
             let remedy = "the restore continues, and `muster get volumes` shows it";
             return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, remedy));
+        }
+    }
+}
+
+/// Waits for the charts that have these volumes. Their pods take much longer to return than a container does.
+async fn await_charts(
+    session: &Session,
+    host: &str,
+    volumes: &BTreeSet<String>,
+    mut poll: Poll<'_>,
+) -> Result<(), Failure> {
+    let owners = volumes.iter().filter_map(|name| Some(name.split_once("/claim:")?.0));
+    let charts: BTreeSet<&str> = owners.collect();
+    if charts.is_empty() {
+        return Ok(());
+    }
+    session.printer.say("waiting for the pods");
+    let tenant = session.client.tenant().await?;
+    let filter = ListFilter { tenant, host: Some(host.to_owned()), ..ListFilter::default() };
+    let is_down = |job: &&Value| {
+        job["active"] == true
+            && charts.contains(job_name(job).as_str())
+            && job["placements"][0]["current"]["phase"] != "RUNNING"
+    };
+    loop {
+        let jobs = ResourceKind::Job.list(&session.client, &filter).await?;
+        let Some(name) = jobs.iter().find(is_down).map(job_name) else { return Ok(()) };
+        if !poll.again().await {
+            let message = format!("the data is back, but job {name} does not run yet");
+            let remedy = format!("see the reason with `muster describe job {name}`");
+            return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
         }
     }
 }
