@@ -268,6 +268,9 @@ pub(super) async fn remove_resource(
 ) -> Result<(), Failure> {
     let volumes = data::before(session, kind, resource).await?;
     let outcome = ask(session, kind, resource, force).await?;
+    if kind == ResourceKind::Tenant && !volumes.is_empty() {
+        return volume::print_deleted(session, outcome);
+    }
     session.print_changed(&outcome, "deletion requested")?;
     data::after(session, kind, resource, &volumes);
     Ok(())

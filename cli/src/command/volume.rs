@@ -275,15 +275,21 @@ pub(super) fn say_list(session: &Session, heading: &str, rows: &[Value]) {
     if rows.len() > SHOWN {
         session.printer.say(&format!("  and {} more", rows.len() - SHOWN));
     }
-    if rows.iter().any(|row| word(&row["name"]).contains("/claim:")) {
-        session.printer.say("deleting a claim leaves the files of a Retain or host-path volume");
-    }
 }
 
 /// Lists the volumes that a command deletes, and asks. Without a terminal it needs `--yes`.
-pub(super) fn confirm_loss(session: &Session, rows: &[Value]) -> Result<(), Failure> {
+pub(super) fn confirm_loss(
+    session: &Session,
+    rows: &[Value],
+    said: &[v1::Warning],
+) -> Result<(), Failure> {
     let what = format!("this permanently deletes {}", count(rows.len() as u64, "volume"));
     say_list(session, &what, rows);
+    if rows.iter().any(|row| word(&row["name"]).contains("/claim:"))
+        && said.iter().all(|warning| warning.code != "DELETES_CLAIMS")
+    {
+        session.printer.say("deleting a claim leaves the files of a Retain or host-path volume");
+    }
     need_consent(session, &what)
 }
 
@@ -330,7 +336,7 @@ pub(super) async fn delete(
             others.into_iter().filter(|row| row["state"] == "left_behind").collect();
         say_list(session, "its job then returns to the newest of these older copies", &older);
     }
-    confirm_loss(session, &rows)?;
+    confirm_loss(session, &rows, &[])?;
     if !session.dry_run {
         outcome = send(false, session.guard(outcome.revision)).await?;
     }

@@ -96,7 +96,7 @@ impl<'a> FleetView<'a> {
             self.outdated_note(row),
             self.absent_returns(row),
             self.event_warning(row).or_else(|| self.failed_update_advice(row)),
-            self.unmet_terms(row),
+            self.unmet_terms(row).or_else(|| self.unsaved_claim_note(row)),
         ];
         let all: Vec<String> = all.into_iter().flatten().collect();
         (!all.is_empty()).then(|| all.join("; "))
@@ -141,6 +141,15 @@ impl<'a> FleetView<'a> {
         Some(format!(
             "the data of {first}{more} is not back yet, because the host is out of contact or its agent is outdated"
         ))
+    }
+
+    /// A claim that the deployment's backup policy cannot save.
+    fn unsaved_claim_note(self, row: &Deployment) -> Option<String> {
+        self.state.backup_policy_of(self.tenant, &row.meta.name)?;
+        self.state.unsaved_claims(self.tenant, &row.meta.name).iter().find_map(|claim| {
+            let remedy = claim.data.obstacle?.remedy();
+            Some(format!("no backup has {} on {}; {remedy}", claim.data, claim.host))
+        })
     }
 
     /// A setting that has no effect.

@@ -107,7 +107,7 @@ pub(super) async fn with_volumes(
         .find(|warning| rows.is_empty() && warning.code == "DELETES_CLAIMS")
     {
         Some(claims) => volume::need_consent(session, &claims.message)?,
-        None => volume::confirm_loss(session, &rows)?,
+        None => volume::confirm_loss(session, &rows, &outcome.warnings)?,
     }
     if !session.dry_run {
         outcome = send(false, session.guard(outcome.revision)).await?;
