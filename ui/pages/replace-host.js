@@ -55,7 +55,10 @@ const offerLine = (host, plan) =>
       const outside = `${import_command ? "Or, if the agent ran outside Kubernetes, run this" : "Run this for the new Kubernetes cluster,"} with the old agent's other flags.`;
       return [
         ...importStep(plan),
-        ...instruction(agent_command ? outside : "Run this as root on the new machine. It needs restic to restore volumes.", line.replace("@TOKEN@", made.token)),
+        ...instruction(
+          agent_command ? outside : "Run this as root on the new machine. It needs restic to restore volumes.",
+          line.replace("@TOKEN@", made.token),
+        ),
         h("p.note", null, `The line has a join token. It is shown only now, and is valid until ${clock(made.expires_at)}.`),
         ...installStep(plan),
       ];
