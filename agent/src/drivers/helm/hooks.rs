@@ -1,7 +1,8 @@
 //! The Jobs and Pods of hooks. One that has ended or cannot start blocks nothing.
 //!
 //! Nothing tells a migration from a hook that hangs, except its time limit. So one that runs is cut off only when that
-//! is over, and only for a version that has changed it. A version that does not have the hook leaves it alone.
+//! is over, and only for a version that has changed it, or the objects that it follows. A version that does not have
+//! the hook leaves it alone.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +15,7 @@ use super::install::Installation;
 use super::release::{HelmRelease, HelmRevision};
 use super::workloads::{Workloads, failure_of, identity, state_of, text, time_since};
 use super::{HelmDriver, disk, manifest, one_line};
-use crate::driver::{Cause, DriverError, JobId, JobSpec};
+use crate::driver::{Cause, DriverError, JobId, JobSpec, LogStream};
 
 /// The default limit for each hook, as with Helm.
 pub(super) const HOOK_MAX: Duration = Duration::from_secs(300);
@@ -71,11 +72,17 @@ impl RunningHook {
         hooks_of(record).filter(is_successor).collect()
     }
 
-    /// Whether another version has changed it. The same hook would only begin anew.
-    fn is_replaced_by(&self, successors: &[&Value], fingerprint: &str) -> bool {
+    /// Whether another version has changed it. The same hook would only begin anew, unless it runs after the objects
+    /// are written: then it may wait for an application that only the other version repairs.
+    fn is_replaced_by(&self, successors: &[&Value], fingerprint: &str, verb: &str) -> bool {
+        let runs_at = |time: &str| {
+            let mut events = self.entry["events"].as_array().into_iter().flatten();
+            events.any(|event| event.as_str().and_then(|own| own.strip_prefix(time)) == Some(verb))
+        };
+        let is_post = runs_at("post-") && !runs_at("pre-");
         self.fingerprint.as_deref().is_some_and(|own| own != fingerprint)
             && !successors.is_empty()
-            && successors.iter().all(|hook| hook["manifest"] != self.entry["manifest"])
+            && successors.iter().all(|hook| is_post || hook["manifest"] != self.entry["manifest"])
     }
 }
 
@@ -161,6 +168,7 @@ impl HelmDriver {
         let file = self.dir(wanted.job).join(TIMEOUT);
         let earlier = fs::read_to_string(&file).ok().and_then(|ms| ms.parse().ok());
         let limit = earlier.map_or(HOOK_MAX, Duration::from_millis).max(timeout_of(spec));
+        let mut announced = BTreeSet::new();
         loop {
             if self.is_superseded(wanted.job) {
                 return Err(superseded());
@@ -172,7 +180,7 @@ impl HelmDriver {
                 if successors.is_empty() && record.is_object() {
                     keeps_any = true;
                 } else if age_of(&hook.object) >= limit
-                    && hook.is_replaced_by(&successors, &wanted.fingerprint)
+                    && hook.is_replaced_by(&successors, &wanted.fingerprint, verb)
                 {
                     idle.push(hook.object);
                 } else {
@@ -189,8 +197,13 @@ impl HelmDriver {
                 let written = fs::write(&file, limit.as_millis().to_string());
                 return written.map_err(disk("write the time limit of hooks"));
             };
+            let (kind, namespace, name) = identity(&hook);
+            if announced.insert(name.to_owned()) {
+                let line =
+                    format!("waits for hook {name} of the earlier version, which still runs\n");
+                self.log((wanted.job, spec), LogStream::Stdout, line.as_bytes());
+            }
             if began.elapsed() >= patience_of(spec) {
-                let (kind, namespace, name) = identity(&hook);
                 let kind = kind.to_lowercase();
                 let message = format!(
                     "hook {name} of an earlier attempt still runs: wait for it, or run `kubectl delete {kind} {name} -n {namespace}`"

@@ -87,7 +87,12 @@ impl<'a> Unit<'a> {
                 found.exit.as_ref().is_some_and(|exit| exit.reason != ExitReason::Stopped);
             has_failed || found.is_unhealthy() || found.rebooted_at_boot_ms.is_some()
         });
-        let patience_ms = if is_whole { self.rules.deadline() } else { HALF_SWITCHED_MS };
+        // The switch of a chart takes nothing down, and its start may end long after the next order has come.
+        let are_charts = self.members.iter().all(|member| member.job.is_chart());
+        let is_up = |member: &Member<'_>| member.found().is_some_and(|found| found.is_up());
+        let is_whole = is_whole || are_charts && matches!(&self.members[..], [one] if is_up(one));
+        let patience_ms =
+            if is_whole || are_charts { self.rules.deadline() } else { HALF_SWITCHED_MS };
         let is_well = is_whole && !unwell.iter().any(|found| found.is_up());
         if is_broken || !is_well && self.is_due(since.saturating_add(patience_ms), plan) {
             Stage::Restored { since: self.input.now_boot_ms }

@@ -29,12 +29,16 @@ impl Cluster {
 
     /// Lets all revisions have the hook `migrate`, whose Job has this condition. Returns that Job.
     fn set_hook(&self, condition: &str) -> Value {
+        self.set_hook_of("pre-upgrade", condition)
+    }
+
+    fn set_hook_of(&self, event: &str, condition: &str) -> Value {
         let last_run = json!({ "phase": "Running", "started_at": "2026-01-01T00:00:00Z" });
-        let hook = json!({ "name": "migrate", "path": "a", "manifest": "kind: Job\nmetadata: {name: migrate}", "last_run": last_run });
+        let hook = json!({ "name": "migrate", "path": "a", "events": [event], "manifest": "kind: Job\nmetadata: {name: migrate}", "last_run": last_run });
         self.set_record(json!({ "hooks": [hook] }));
         let status = json!({ "conditions": [{ "type": condition, "status": "True" }] });
         let mut job = object("Job", "migrate", json!({ "status": status }));
-        job["metadata"]["annotations"] = json!({ "helm.sh/hook": "pre-upgrade" });
+        job["metadata"]["annotations"] = json!({ "helm.sh/hook": event });
         self.set_objects("workloads", std::slice::from_ref(&job));
         job
     }
@@ -86,17 +90,20 @@ async fn running_hook_is_cut_off_only_if_it_is_overdue_and_changed() {
     let (same, changed) = ("kind: Job\nmetadata: {name: migrate}", "kind: Job");
     let (waits, upgrades): (&[&str], &[&str]) = (&[], &["helm upgrade"]);
     let replaces = &["kubectl delete Job migrate", "helm upgrade"][..];
-    for (created, runs, name, path, manifest, calls) in [
-        ("", true, "migrate", "b", changed, waits),
-        ("", true, "migrate-2", "a", changed, waits),
-        ("", true, "notify", "b", changed, upgrades),
-        (OLD, true, "migrate", "a", same, waits),
-        (OLD, true, "migrate", "a", changed, replaces),
-        (OLD, false, "migrate", "a", same, replaces),
+    let (pre, post) = ("pre-upgrade", "post-upgrade");
+    for (event, created, runs, name, path, manifest, calls) in [
+        (pre, "", true, "migrate", "b", changed, waits),
+        (pre, "", true, "migrate-2", "a", changed, waits),
+        (pre, "", true, "notify", "b", changed, upgrades),
+        (pre, OLD, true, "migrate", "a", same, waits),
+        (pre, OLD, true, "migrate", "a", changed, replaces),
+        (pre, OLD, false, "migrate", "a", same, replaces),
+        (post, "", true, "migrate", "a", same, waits),
+        (post, OLD, true, "migrate", "a", same, replaces),
     ] {
         let (mut cluster, history) = Cluster::installed(DEPLOYED).await;
         cluster.set("history", &format!("{history}3 v3 failed muster other.3;"));
-        let mut job = cluster.set_hook("Suspended");
+        let mut job = cluster.set_hook_of(event, "Suspended");
         job["metadata"]["creationTimestamp"] = created.into();
         let state = if runs { json!({ "running": {} }) } else { json!({}) };
         let (metadata, status) = (
@@ -105,8 +112,7 @@ async fn running_hook_is_cut_off_only_if_it_is_overdue_and_changed() {
         );
         let pod = json!({ "kind": "Pod", "metadata": metadata, "status": status });
         cluster.set_objects("workloads", &[job, pod]);
-        let hook =
-            json!({ "name": name, "path": path, "manifest": manifest, "events": ["pre-upgrade"] });
+        let hook = json!({ "name": name, "path": path, "manifest": manifest, "events": [event] });
         cluster.set("dry-run", &json!({ "hooks": [hook] }).to_string());
         // Helm gets more than the millisecond of a trial.
         cluster.step = calls.is_empty().then_some(TRIAL);
