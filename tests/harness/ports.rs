@@ -13,6 +13,8 @@ const HOST_PORTS: u32 = 20;
 /// The stack in `tests/fixtures/157b343` publishes this port, so no host gets its block. The backup server of
 /// `84a561e` is in that block too.
 pub const FIXTURE_PORT: u32 = 18_080;
+/// A test node listens on these, so it could not reach a server that has one.
+const KUBERNETES_PORTS: Range<u32> = 10_248..10_260;
 
 /// An unused address. The next calls get others.
 pub fn free_addr() -> String {
@@ -44,8 +46,11 @@ fn take(ports: &Range<u32>, count: u32) -> u32 {
     let blocks = (ports.end - ports.start) / count;
     let first = u32::from_le_bytes(position) % blocks;
     let start_of = |block: u32| ports.start + block % blocks * count;
-    let is_free =
-        |port: u32| port != FIXTURE_PORT && TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
+    let is_free = |port: u32| {
+        port != FIXTURE_PORT
+            && !KUBERNETES_PORTS.contains(&port)
+            && TcpListener::bind(format!("127.0.0.1:{port}")).is_ok()
+    };
     let found = (first..first + blocks)
         .find(|block| (start_of(*block)..start_of(*block) + count).all(is_free));
     let block = found.expect("a free port");

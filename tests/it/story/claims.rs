@@ -56,14 +56,14 @@ impl Site {
         self.ask(line).ok()
     }
 
-    /// Runs a command as `host replace` prints it. The node has a network of its own, which pods cannot leave.
+    /// Runs a command as `host replace` prints it.
     fn import(&self, line: &str) {
         let authority = self.cluster.nodes[0].folder.join("admin/ca.pem");
         self.node.trust(&self.cluster.web_addr(0), &authority);
         self.node.reach(&self.cluster.client_addr(0));
         self.node.reach(&self.server);
         let line = line.replace("FILE", self.node.kubeconfig().to_str().unwrap());
-        self.muster(&format!("{line} --host-network --wait=5m"));
+        self.muster(&format!("{line} --wait=5m"));
     }
 
     fn deploy(&self, flags: &[&str]) {
@@ -153,7 +153,8 @@ fn chart_keeps_its_rows() {
     let mut rclone = Command::new("rclone");
     rclone.args(["--config=/dev/null", "serve", "restic", "--addr", &site.server]).arg(&repository);
     let _server = Process::start("rclone", &mut rclone, &repository.with_extension("log"));
-    site.import("cluster import north --kubeconfig FILE --backups=/srv/claims");
+    // The node has a network of its own, which pods cannot leave.
+    site.import("cluster import north --kubeconfig FILE --backups=/srv/claims --host-network");
     steps.done("a Kubernetes cluster of one node is imported");
 
     site.deploy(&[]);
