@@ -180,7 +180,8 @@ impl LogSinks {
 
     /// Deletes the logs of former pods that all sinks have, except those of the `resuming` jobs.
     pub(crate) async fn delete_sent(&self, data: &Path, boot_id: &str, resuming: Vec<JobId>) {
-        let files = self.sinks.keys().map(|id| PositionFiles::new(data, id, boot_id));
+        let sinks = self.sinks.iter().filter(|(_, sink)| sink.order.borrow().sink.gets_pods());
+        let files = sinks.map(|(id, _)| PositionFiles::new(data, id, boot_id));
         let (files, data) = (Vec::from_iter(files), data.to_owned());
         let delete = move || {
             let sinks = Vec::from_iter(files.iter().map(PositionFiles::load));
@@ -200,7 +201,8 @@ impl LogSinks {
         let since = |sink: &RunningSink| {
             let order = sink.order.borrow();
             let wanted = &order.sink.deployments;
-            (wanted.is_empty() || wanted.contains(deployment)).then_some(order.created_at)
+            (order.sink.gets_pods() && (wanted.is_empty() || wanted.contains(deployment)))
+                .then_some(order.created_at)
         };
         self.sinks.values().filter_map(since).min()
     }

@@ -17,6 +17,7 @@ pub fn to_proto(sink: &LogSink) -> v1::LogSinkSpec {
         headers,
         secret_headers,
         streams,
+        pods,
     } = sink;
     let streams = match streams.0 {
         None => v1::LogSinkStreams::Unspecified,
@@ -38,6 +39,7 @@ pub fn to_proto(sink: &LogSink) -> v1::LogSinkSpec {
         headers: headers.0.clone(),
         secret_headers: secret_headers.0.clone(),
         streams: streams.into(),
+        pods: pods.0,
     }
 }
 
@@ -57,6 +59,7 @@ pub fn from_proto(spec: v1::LogSinkSpec) -> Result<LogSink, Rejection> {
         headers: spec.headers.into(),
         secret_headers: spec.secret_headers.into(),
         streams: streams_from_proto(spec.streams)?.into(),
+        pods: spec.pods.into(),
     })
 }
 

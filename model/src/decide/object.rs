@@ -2,8 +2,8 @@
 
 use super::{Decided, Decision, check, done, package::in_use};
 use crate::{
-    Draft, Event, Name, ObjectKind, ObjectSpec, Registry, Rejection, Secret, limits::LOG_SINKS_MAX,
-    rejection::Code,
+    Draft, Event, LogSink, Name, ObjectKind, ObjectSpec, Registry, Rejection, Secret,
+    limits::LOG_SINKS_MAX, rejection::Code,
 };
 
 impl Decision<'_> {
@@ -19,7 +19,9 @@ impl Decision<'_> {
         let before = self.state.objects.get(&(tenant.clone(), kind, draft.name.clone())).cloned();
         let meta = before.as_ref().map(|row| &row.meta);
         check::envelope(self.context, meta, draft, kind.word())?;
-        let completed = self.with_backup_format(spec, before.as_ref().map(|row| &row.spec));
+        let stored = before.as_ref().map(|row| &row.spec);
+        let completed =
+            self.with_backup_format(spec, stored).or_else(|| self.with_sink_pods(spec, stored));
         let spec = completed.as_ref().unwrap_or(spec);
         spec.check(self.context.feature_level)?;
         let rewritten = before.as_ref().is_some_and(|row| row.spec != *spec);
@@ -67,6 +69,19 @@ impl Decision<'_> {
         self.task_owner_changed(tenant, kind, &draft.name, before.is_none())?;
         self.follow_in_configs((tenant, &draft.name), kind, before.as_ref())?;
         done(resource, true)
+    }
+
+    /// Completes a sink that leaves out `pods`. One that exists must not get more output or hosts unasked.
+    fn with_sink_pods(&self, spec: &ObjectSpec, before: Option<&ObjectSpec>) -> Option<ObjectSpec> {
+        if self.is_before(18) {
+            return None;
+        }
+        let ObjectSpec::LogSink(sink) = spec else { return None };
+        let usual = match before {
+            Some(ObjectSpec::LogSink(before)) => before.pods.0,
+            _ => Some(true),
+        };
+        Some(ObjectSpec::LogSink(LogSink { pods: sink.pods.0.or(usual).into(), ..sink.clone() }))
     }
 
     pub(super) fn delete_object(

@@ -81,6 +81,9 @@ pub struct LogSink {
     /// `None` leaves the choice to [`LogSink::chosen_streams`].
     #[serde(default)]
     pub streams: Added<1643, Option<LogSinkStreams>>,
+    /// Whether the output of pods is sent too. A stored sink has `None` only if it is from before feature level 18.
+    #[serde(default)]
+    pub pods: Added<1804, Option<bool>>,
 }
 
 /// The server in the address of a log sink.
@@ -130,6 +133,11 @@ impl LogSink {
     pub fn chosen_streams(&self) -> LogSinkStreams {
         let is_loki = self.address.trim_end_matches('/').ends_with("/otlp/v1/logs");
         self.streams.0.unwrap_or(if is_loki { LogSinkStreams::Host } else { LogSinkStreams::Job })
+    }
+
+    /// Whether it gets the output of pods.
+    pub fn gets_pods(&self) -> bool {
+        *self.pods == Some(true)
     }
 
     /// The keys of its secret that it sends: a login, and its secret headers.
@@ -291,10 +299,10 @@ impl State {
             host.label(key) == Some(value.as_str())
                 || cluster.is_some_and(|cluster| cluster.label(key) == Some(value.as_str()))
         };
-        // An earlier agent sends no output of pods, so it needs no sink and no secret if it only installs charts.
+        // An agent that only installs charts needs a sink and its secret only for the output of pods.
         let has_only_charts = host.drivers.len() == 1 && host.drivers.contains(&DriverKind::Helm);
         host.state == HostState::Onboarded
-            && !(has_only_charts && (self.is_before(18) || host.agent_lacks(18)))
+            && (!has_only_charts || sink.gets_pods() && !host.agent_lacks(18))
             && (sink.metered || !host.has_metered_label())
             && sink.selector.iter().all(has)
     }

@@ -173,8 +173,10 @@ impl LogReader {
     /// Lists the logs that can be read now. New ones get a cursor, and those that are gone lose it.
     fn discover(&mut self, order: &SinkOrder) -> io::Result<Vec<StoredLog>> {
         let (wanted, tenant) = (&order.sink.deployments, self.tenant.clone());
-        let is_wanted = |key: &JobKey| {
-            key.tenant == tenant && (wanted.is_empty() || wanted.contains(&key.deployment))
+        let is_wanted = |key: &JobKey, is_of_pod: bool| {
+            key.tenant == tenant
+                && (!is_of_pod || order.sink.gets_pods())
+                && (wanted.is_empty() || wanted.contains(&key.deployment))
         };
         let is_new = self.positions.deployments.as_ref() != Some(wanted);
         // In this order, so that a log that moves meanwhile is in at least one list.
@@ -193,7 +195,7 @@ impl LogReader {
             returned.retain(|log| logs.iter().all(|known| known.label.id != log.label.id));
             logs.extend(returned);
         }
-        logs.retain(|log| is_wanted(&log.label.key));
+        logs.retain(|log| is_wanted(&log.label.key, log.label.container.is_some()));
         let present: BTreeSet<String> = logs.iter().map(|log| log.label.id.clone()).collect();
         let mut has_changed = is_new;
         for log in &logs {
@@ -227,7 +229,7 @@ impl LogReader {
                     lost <= LOST_MAX
                 }
             };
-            stays && is_wanted(&cursor.key)
+            stays && is_wanted(&cursor.key, cursor.pod_folder.is_some())
         });
         if has_changed {
             self.positions.deployments = Some(wanted.clone());
@@ -255,7 +257,8 @@ fn first_unsent(
     let by_time = || seek(&log.dir, stream, order.created_at.0);
     // Lines after a later label are newer than the sink, whatever the host's clock says. A job that returns may bring older ones.
     match log.label.labelled_at(stream) {
-        _ if is_new_sink => by_time(),
+        // The copy of a pod's log may reach further back, for an older sink.
+        _ if is_new_sink || log.label.container.is_some() => by_time(),
         (0, 0) => Ok((0, 0)),
         labelled_at => Ok(by_time()?.min(labelled_at)),
     }

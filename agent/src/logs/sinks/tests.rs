@@ -53,6 +53,7 @@ fn order(kind: LogSinkType, address: &str) -> SinkOrder {
         headers: Default::default(),
         secret_headers: Default::default(),
         streams: Default::default(),
+        pods: Some(true).into(),
     };
     let (id, created_at) = ("central@7-0".to_owned(), Timestamp(CREATED_MS));
     SinkOrder { id, name: name("central"), sink, keys: Vec::new(), created_at }

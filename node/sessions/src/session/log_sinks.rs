@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn loki_sink_of_an_earlier_release_keeps_its_labels() {
         let (credentials, ca, selector, metered, deployments) = Default::default();
-        let (headers, secret_headers, streams) = Default::default();
+        let (headers, secret_headers, streams, pods) = Default::default();
         let (kind, address) = (model::LogSinkType::Otlp, "https://loki/otlp/v1/logs".to_owned());
         let sink = LogSink {
             kind,
@@ -79,6 +79,7 @@ mod tests {
             headers,
             secret_headers,
             streams,
+            pods,
         };
         let created_at = |state: &State, revision| {
             ordered(state, Uid { revision: Revision(revision), ordinal: 0 }, &sink)

@@ -79,6 +79,7 @@ async fn sink_and_its_login_follow_the_labels_of_the_cluster() {
         headers: Default::default(),
         secret_headers: Default::default(),
         streams: Default::default(),
+        pods: Default::default(),
     };
     apply(&fixture, "central", ObjectSpec::LogSink(sink.clone())).await;
     assert!(news(&mut session).await.is_empty(), "the host is not selected");

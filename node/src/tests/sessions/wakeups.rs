@@ -26,6 +26,7 @@ fn sink(floor: &str) -> Command {
         headers: Default::default(),
         secret_headers: Default::default(),
         streams: Default::default(),
+        pods: Default::default(),
     }));
     Command::ApplyObject { tenant: name("acme"), draft: draft("central"), spec }
 }

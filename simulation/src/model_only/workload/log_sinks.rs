@@ -40,6 +40,7 @@ fn request(rng: &mut Rng, state: &State, _: Timestamp) -> Option<Command> {
                 headers: Default::default(),
                 secret_headers: Default::default(),
                 streams: Default::default(),
+                pods: Default::default(),
             };
             apply_object(&sink, ObjectSpec::LogSink(spec))
         }

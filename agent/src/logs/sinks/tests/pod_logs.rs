@@ -1,15 +1,35 @@
 //! The copies of the output of pods.
 
 use super::*;
+use crate::driver::pods::ContainerName;
+
+fn start_pod(folder: &Folder) -> (PathBuf, ContainerName) {
+    let dir = folder.data.path().join(POD_LOGS).join("shop@1.main");
+    fs::create_dir_all(&dir).unwrap();
+    let [namespace, pod, name] = ["default", "web-0", "main"].map(str::to_owned);
+    let container = ContainerName { namespace, pod, name };
+    LogLabel::write_for_pod(&dir, &key("shop"), "1", &container).unwrap();
+    (dir, container)
+}
+
+#[test]
+fn sink_gets_the_lines_of_pods_only_while_it_asks_for_them() {
+    let mut folder = Folder::new();
+    let (dir, _) = start_pod(&folder);
+    let mut log = RotatedLog::open(&dir, LogStream::Stdout, &folder.limits).unwrap();
+    let mut reader = folder.reader("first");
+    let cases = [(None, vec![]), (Some(true), vec!["line", "line"]), (Some(false), vec![])];
+    for (pods, lines) in cases {
+        folder.order.sink.pods = pods.into();
+        log.append(b"line\n", CREATED_MS + 1);
+        assert_eq!(folder.send(&mut reader), lines, "{pods:?}");
+    }
+}
 
 #[test]
 fn lines_of_a_pod_are_masked_and_outlast_it_and_its_agent() {
     let folder = Folder::new();
-    let dir = folder.data.path().join(POD_LOGS).join("shop@1.main");
-    fs::create_dir_all(&dir).unwrap();
-    let [namespace, pod, name] = ["default", "web-0", "main"].map(str::to_owned);
-    let container = crate::driver::pods::ContainerName { namespace, pod, name };
-    LogLabel::write_for_pod(&dir, &key("shop"), "1", &container).unwrap();
+    let (dir, container) = start_pod(&folder);
     let mut log = RotatedLog::open(&dir, LogStream::Stdout, &folder.limits).unwrap();
     log.append(b"is open-sesame\n", CREATED_MS + 1);
     let mut reader = folder.reader("first");
