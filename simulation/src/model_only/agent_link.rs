@@ -103,6 +103,7 @@ impl ModelSimulation {
                 broken: false,
                 last_up: 0,
                 last_down: 0,
+                numbers: Default::default(),
             },
         );
         let now = self.now;

@@ -3,6 +3,7 @@
 //! A connection behaves like TCP: messages arrive in order and none is lost until it breaks; then nothing
 //! arrives any more. Under message faults some connections also lose, repeat and reorder single messages.
 
+use model::ReportNumber;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One direction of a link. Between control nodes this is the direction of calls: a node that no other node
@@ -32,6 +33,8 @@ pub(crate) struct Connection {
     /// Arrival time of the last message in each direction.
     pub(crate) last_up: u64,
     pub(crate) last_down: u64,
+    /// The number of the first report in each message that the node took, by the message's sequence.
+    pub(crate) numbers: BTreeMap<u64, ReportNumber>,
 }
 
 /// Blocked links, and open connections.

@@ -63,7 +63,7 @@ pub(crate) struct Session {
 impl ModelSimulation {
     /// Handles a message from an agent.
     pub(crate) fn hear_host(&mut self, connection: u64, message: AgentMessage) {
-        let Some(link) = self.network.connections.get(&connection) else { return };
+        let Some(link) = self.network.connections.get_mut(&connection) else { return };
         let (host, node) = (link.host, link.node);
         let server = link.server;
         if !self.nodes[node].up || self.nodes[node].incarnation != server {
@@ -97,7 +97,9 @@ impl ModelSimulation {
                     .filter(|session| session.connection == connection && session.number != 0);
                 if let Some(session) = session.filter(|session| session.reported < sequence) {
                     session.reported = sequence;
-                    let first = session.next;
+                    // A repeated hello begins a second session, which no real stream has. A repeated message must not
+                    // count there as newer than the reports that followed it.
+                    let first = *link.numbers.entry(sequence).or_insert(session.next);
                     session.next.item += items.len() as u32;
                     let origin = Proposer::Reports { connection, sequence };
                     self.report((node, host), first, items, origin);
