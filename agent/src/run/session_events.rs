@@ -10,7 +10,9 @@ use tokio::time::Instant;
 use super::{AgentLoop, RunError, SLEEP_MS_MAX};
 use crate::agent_state::{OrderSet, StaleOrders, StateRecord};
 use crate::backups::BackupRunner;
+use crate::drivers::guarded::former;
 use crate::host::naming::DataFolder;
+use crate::host_files::blocking;
 use crate::moves::MoveRunner;
 use crate::session::SessionEvent;
 
@@ -38,7 +40,10 @@ impl<D: Disk> AgentLoop<D> {
             SessionEvent::Renewing { sequence, at_boot_ms } => {
                 self.lease.sent(sequence, at_boot_ms)
             }
-            SessionEvent::Received(Message::Orders(orders)) => self.accept_orders(orders).await?,
+            SessionEvent::Received(Message::Orders(orders)) => {
+                self.delete_logs_with_tenant(&orders).await;
+                self.accept_orders(orders).await?;
+            }
             SessionEvent::Received(Message::Secrets(sent)) => self.receive_secrets(sent).await?,
             SessionEvent::Received(Message::LeaseGranted(grant)) => {
                 if let Some(until) = self.lease.granted(grant.sequence, grant.ttl_ms) {
@@ -83,6 +88,18 @@ impl<D: Disk> AgentLoop<D> {
             self.peers.control_heard_at = Some(Instant::now());
         }
         Ok(())
+    }
+
+    /// Jobs that still run leave their logs later. Control repeats the order with each rejected session.
+    async fn delete_logs_with_tenant(&self, orders: &v1::Orders) {
+        let is_real = self.hello.borrow().profile.facts.forwards_logs();
+        if !(orders.tenant_deleted && is_real) {
+            return;
+        }
+        let data = self.config.data.clone();
+        if let Err(error) = blocking(move || former::delete_all(&data)).await {
+            tracing::warn!(%error, "could not delete the logs of the deleted tenant");
+        }
     }
 
     /// Drops what was true only within the last session.

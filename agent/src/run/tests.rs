@@ -467,3 +467,20 @@ async fn watches_are_limited_and_a_failed_one_is_not_repeated_at_once() {
     all.follow(&running);
     assert!(all.hear().await.is_some());
 }
+
+#[tokio::test]
+async fn logs_of_removed_jobs_go_with_their_tenant() {
+    let mut bench = Bench::new(|_| {}).await;
+    bench.opens().await;
+    let kind = model::Component::LOG_FORWARDER;
+    let add =
+        |own: &mut HelloInfo| crate::host::add_component(&mut own.profile.facts, kind, "", "");
+    let logs = bench.folder.path().join("former-logs/shop.web.0");
+    std::fs::create_dir_all(&logs).unwrap();
+    for (revision, tenant_deleted) in [(7, false), (8, true)] {
+        bench.core.hello.send_modify(add);
+        let orders = v1::Orders { full: true, revision, tenant_deleted, ..Default::default() };
+        bench.core.on_session_event(SessionEvent::Received(Message::Orders(orders))).await.unwrap();
+        assert_eq!(logs.exists(), !tenant_deleted);
+    }
+}

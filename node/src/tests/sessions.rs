@@ -421,6 +421,15 @@ async fn distrusted_host_stops_all_jobs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn agent_learns_that_its_tenant_is_deleted() {
+    let fixture = SessionFixture::start().await;
+    fixture.acme(OnDisconnect::KeepRunning).await;
+    assert!(!RawSession::open(&fixture).await.orders().await.tenant_deleted);
+    fixture.asks(Command::DeleteTenant { tenant: name("acme") }).await;
+    assert!(RawSession::open(&fixture).await.orders().await.tenant_deleted);
+}
+
+#[tokio::test(start_paused = true)]
 async fn force_deleted_host_stops_all_jobs_when_it_returns() {
     let (fixture, machine) = (SessionFixture::start().await, TestMachine::new());
     fixture.acme(OnDisconnect::KeepRunning).await;

@@ -67,6 +67,12 @@ pub(super) fn continue_logs(root: &Path, job: &JobId, dir: &Path, spec: &JobSpec
     }
 }
 
+/// Deletes the logs of all removed jobs.
+pub(crate) fn delete_all(root: &Path) -> io::Result<()> {
+    let _turn = storage::lock(&KEPT);
+    removed(fs::remove_dir_all(root.join(FORMER_LOGS)))
+}
+
 fn owner_of(root: &Path, spec: &JobSpec) -> Option<Uid> {
     DataFolder::of_path(root, &spec.data_dir)?.deployment
 }

@@ -280,7 +280,9 @@ impl Session {
         tracing::info!(%tenant, %host, code, "rejected a session");
         let welcome = control_message::Message::Welcome(self.welcome(0));
         let (full, revision) = (true, revision.0);
-        let orders = v1::Orders { full, revision, ..Default::default() };
+        let ledger = &self.sessions.context().ledger;
+        let tenant_deleted = ledger.read(|state| super::orders::is_deleted(state, tenant));
+        let orders = v1::Orders { full, revision, tenant_deleted, ..Default::default() };
         let keeps_nothing = [
             "HOST_DELETED",
             "HOST_REPLACED",

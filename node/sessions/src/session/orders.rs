@@ -21,6 +21,11 @@ const NEIGHBOURS_WAIT: Duration = Duration::from_secs(45);
 /// The time between two looks at their reports.
 pub(super) const RECHECK: Duration = Duration::from_millis(500);
 
+/// Whether a tenant is being deleted, or is gone.
+pub(super) fn is_deleted(state: &State, tenant: &Name) -> bool {
+    state.tenants.get(tenant).is_none_or(|row| row.meta.deletion.is_some())
+}
+
 /// The jobs and routes that a host keeps after a restore.
 #[derive(Default, PartialEq)]
 pub(super) struct Kept {
@@ -132,6 +137,7 @@ impl Session {
                 .collect(),
             kept_deployments: names(&kept.deployments),
             unreported_hosts: names(&kept.unreported_hosts),
+            tenant_deleted: is_deleted(state, tenant),
             ..Default::default()
         };
         let mut machine = machine_orders(state, (tenant, host), state.time_at(now));
