@@ -32,6 +32,7 @@ mod object;
 mod people;
 mod placeholder;
 mod planted;
+mod rehearsal;
 pub mod rejection;
 mod release;
 mod replay;
@@ -183,6 +184,7 @@ pub use placeholder::{
     is_name_pattern, label_placeholders,
 };
 pub use planted::PlantedBug;
+pub use rehearsal::*;
 pub use rejection::{Class, Outcome, Rejection, Reply};
 pub use release::*;
 pub use route::{
