@@ -169,6 +169,11 @@ impl ObservedJob {
         matches!(self.release, Some(ReleaseState::Present | ReleaseState::NotEnded(_)))
     }
 
+    /// Whether it is a chart that is installed, but scaled to zero.
+    pub fn is_at_zero(&self) -> bool {
+        self.release == Some(ReleaseState::Ended(ChartCleanup::Suspend))
+    }
+
     /// Whether any process of the job may still run.
     pub fn is_up(&self) -> bool {
         match self.phase {

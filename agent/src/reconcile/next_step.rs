@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use guard::spec::ChartStep;
-use guard::state::{ExitReason, GuardPhase, ReleaseState};
+use guard::state::{ExitReason, GuardPhase};
 use model::{ChartCleanup, DriverKind, RestartPolicy, Workload};
 
 use super::failure::{count, earlier_failed};
@@ -109,8 +109,7 @@ impl JobReconciler<'_> {
     }
 
     fn is_at_zero(&self) -> bool {
-        let release = self.found.and_then(|found| found.release.as_ref());
-        release == Some(&ReleaseState::Ended(ChartCleanup::Suspend))
+        self.found.is_some_and(ObservedJob::is_at_zero)
     }
 
     /// Whether a good chart that the agent has kept down gets one start before its update, whose hooks may need its pods.

@@ -6,6 +6,7 @@ use super::AgentLoop;
 use crate::backups::BackupRunner;
 use crate::moves::MoveRunner;
 use crate::reconcile::{ReconcileInput, ReconcilePlan, reconcile};
+use crate::volumes::claims::job_of;
 
 impl<D: Disk> AgentLoop<D> {
     pub(super) fn plan(&mut self) -> ReconcilePlan {
@@ -15,6 +16,13 @@ impl<D: Disk> AgentLoop<D> {
         let runner = self.backups.as_ref();
         self.tasks.copy_rules = runner.map(BackupRunner::copy_rules).unwrap_or_default();
         let mut suspended = runner.map(BackupRunner::suspended).unwrap_or_default();
+        suspended.extend(self.volumes.lost_claims.iter().filter_map(|claim| {
+            let key = job_of(claim)?;
+            let why = format!(
+                "its claim is lost: restore it, or run `muster volume accept-loss {claim}`"
+            );
+            self.log.state().job(&key)?.is_chart().then_some((key, why))
+        }));
         let held = self.log.state().jobs().filter(|(key, job)| {
             runner.is_some_and(|runner| runner.holds_chart(key)) && job.is_chart()
         });

@@ -10,17 +10,26 @@ use storage::Disk;
 use super::{AgentLoop, RunError};
 use crate::agent_state::StateRecord;
 use crate::control::message;
+use crate::host_files::blocking;
+use crate::reconcile::ObservedJob;
+use crate::volumes::claims::job_of;
 
 impl<D: Disk> AgentLoop<D> {
     /// Tells control which data this host has, which jobs run on it, and which of its orders a restore has lost.
     pub(super) async fn report_data(&mut self, asked: &v1::DataRequest) {
         self.routes.kept.forget_sent();
+        let held = self.charts_without_claims().await;
         let state = self.log.state();
-        let running =
-            self.found.iter().filter(|(_, found)| found.is_up()).filter_map(|(key, found)| {
-                let image = state.job(key)?.launch.as_ref()?.workload.image;
-                Some(RunningCopy { key: key.clone(), assignment: found.assignment, image })
-            });
+        let running = self.found.iter().filter_map(|(key, found)| {
+            let launch = state.job(key).and_then(|job| job.launch.as_ref());
+            let image = launch.map(|last| last.workload.image);
+            let image = if held.contains(key) {
+                image.unwrap_or_default()
+            } else {
+                image.filter(|_| found.is_up())?
+            };
+            Some(RunningCopy { key: key.clone(), assignment: found.assignment, image })
+        });
         let running: Vec<_> = running.collect();
         let lost = asked.lost.iter().map(|lost| LostRevisions {
             after: Revision(lost.after),
@@ -40,6 +49,20 @@ impl<D: Disk> AgentLoop<D> {
             // It fails with the session, and the next one asks again.
             drop(out.urgent.send(message(Message::DataReport(report))).await);
         }
+    }
+
+    /// The releases that this agent keeps down for a lost claim. They count as running, because control would withdraw
+    /// their orders otherwise, and that uninstalls them.
+    async fn charts_without_claims(&mut self) -> Vec<JobKey> {
+        let is_installed = |found: &ObservedJob| found.has_pods() || found.is_at_zero();
+        let store = self.tasks.volumes.clone().filter(|_| self.found.values().any(is_installed));
+        let Some(store) = store else { return Vec::new() };
+        let tenant = self.deps.tenant.clone();
+        if let Ok(lost) = blocking(move || store.lost_claims(&tenant)).await {
+            self.volumes.lost_claims = lost;
+        }
+        let jobs = self.volumes.lost_claims.iter().filter_map(job_of);
+        jobs.filter(|key| self.found.get(key).is_some_and(is_installed)).collect()
     }
 
     /// Takes the jobs and the routes that have to stay as they are.

@@ -57,6 +57,8 @@ pub(super) struct VolumeSync {
     sent: BTreeSet<String>,
     unsent: Vec<String>,
     claims: ClaimNews,
+    /// See [`Scan::lost_claims`]. They outlast the session.
+    pub(super) lost_claims: Vec<VolumeKey>,
     /// Vanished volumes that the last scan has yet to report. Each scan names them until control confirms.
     missing: Vec<String>,
     /// The changed files of this session's last scan, and whether control has yet to learn them.
@@ -95,6 +97,7 @@ impl VolumeSync {
             sent,
             unsent,
             claims: ClaimNews::default(),
+            lost_claims: Vec::new(),
             missing: Vec::new(),
             changed_files: Default::default(),
             scan,
@@ -293,7 +296,8 @@ impl VolumeSync {
 
     pub(super) fn take(&mut self, finished: VolumeWorkResult) {
         match finished {
-            VolumeWorkResult::Scan(Scan { found, missing, changed_files, claims, released }) => {
+            VolumeWorkResult::Scan(scan) => {
+                let Scan { found, missing, changed_files, claims, released, lost_claims } = scan;
                 let is_news = self.changed_files.0.as_ref() != Some(&changed_files);
                 self.changed_files.1 |= is_news && !found.is_empty();
                 self.changed_files.0 = Some(changed_files);
@@ -307,6 +311,7 @@ impl VolumeSync {
                     .collect();
                 if let Some(claims) = claims {
                     self.claims.take(claims, released, is_ordered);
+                    self.lost_claims = lost_claims;
                 }
                 self.sent.retain(|name| found.contains(name));
                 self.sent.extend(new.iter().cloned());

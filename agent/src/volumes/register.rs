@@ -36,6 +36,8 @@ pub struct Scan {
     pub claims: Option<BTreeMap<String, ClaimFacts>>,
     /// The claims that are gone without a loss.
     pub released: BTreeSet<String>,
+    /// The claims whose charts have to stay down. It counts only with `claims`.
+    pub lost_claims: Vec<VolumeKey>,
 }
 
 pub(super) fn path(root: &Path) -> PathBuf {

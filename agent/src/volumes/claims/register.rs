@@ -21,9 +21,9 @@ pub(in crate::volumes) fn path(root: &Path) -> PathBuf {
 
 impl Claim {
     fn needed_uid(&self) -> Option<String> {
-        let is_needed =
-            !self.facts.is_unused && self.facts.obstacle != Some(ClaimObstacle::Unbound);
-        is_needed.then(|| self.uid.clone())
+        let is_dispensable =
+            matches!(self.facts.obstacle, Some(ClaimObstacle::Unbound | ClaimObstacle::OfOperator));
+        (!self.facts.is_unused && !is_dispensable).then(|| self.uid.clone())
     }
 }
 
@@ -84,6 +84,17 @@ impl VolumeStore {
         Ok(keys.into_iter().find(|key| self.lacks(key, &uids, &existing)))
     }
 
+    fn lost_among(&self, tenant: &Name, uids: &Uids, existing: &[Claim]) -> Vec<VolumeKey> {
+        let keys = uids.keys().filter_map(|name| VolumeKey::parse(tenant, name, tenant));
+        keys.filter(|key| self.lacks(key, uids, existing)).collect()
+    }
+
+    /// The claims that have vanished, until a restore or the acceptance of their loss.
+    pub(crate) fn lost_claims(&self, tenant: &Name) -> io::Result<Vec<VolumeKey>> {
+        let uids = self.all_uids()?.remove(tenant).unwrap_or_default();
+        Ok(self.lost_among(tenant, &uids, &super::last_answer(self.claims()?)?))
+    }
+
     pub(in crate::volumes) fn give_up_claim(&self, key: &VolumeKey) -> io::Result<()> {
         match self.known_claims() {
             Some(existing) if self.is_claim_missing(key, &existing)? => self.unregister_claim(key),
@@ -121,6 +132,7 @@ impl VolumeStore {
             let is_gone = |name: &String| !present.contains_key(name) && !uids.contains_key(name);
             scan.released.extend(released.filter(is_gone));
             scan.claims = Some(present);
+            scan.lost_claims = self.lost_among(tenant, uids, &existing);
         })
     }
 }

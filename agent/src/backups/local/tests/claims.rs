@@ -135,7 +135,10 @@ fn claim_is_lost_only_if_nobody_has_deleted_or_released_it() {
     site.claims.cluster().claims[0].uid = "empty".to_owned();
     assert!(site.scan().missing == [CLAIM] && site.scan().claims.unwrap().is_empty());
     assert_eq!(store.missing_claim(&job).unwrap(), Some(claim.clone()));
+    assert_eq!(site.scan().lost_claims, [key(CLAIM)]);
+    assert_eq!(store.lost_claims(&claim.tenant).unwrap(), [key(CLAIM)]);
     store.give_up(&claim).unwrap();
+    assert!(site.scan().lost_claims.is_empty());
     assert!(site.scan().missing.is_empty() && site.scan().claims.unwrap().contains_key(CLAIM));
 
     site.claims.cluster().claims.clear();
@@ -161,4 +164,5 @@ async fn deleted_claim_stays_missing_until_it_is_restored() {
     }
     site.local.place(&restore(&captured, 9)).await.unwrap();
     assert!(site.scan().missing.is_empty() && site.rows() == "good");
+    assert!(site.scan().lost_claims.is_empty());
 }
