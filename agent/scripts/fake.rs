@@ -107,6 +107,7 @@ impl ScriptedHost {
             images: &self.images,
             data: &self.data,
             suspended: &self.suspended,
+            hook_waits: &BTreeMap::new(),
             copy_rules: &self.copy_rules,
             idle: Some(&self.idle),
             lease: self.lease,

@@ -81,6 +81,8 @@ pub struct ReconcileInput<'a> {
     pub data: &'a BTreeSet<JobKey>,
     /// Jobs that stay down although they are ordered, because their data is being copied. Each has the reason.
     pub suspended: &'a BTreeMap<JobKey, String>,
+    /// The starts of charts that wait for a hook, each with its message.
+    pub hook_waits: &'a BTreeMap<JobKey, String>,
     /// The copies of data that updates wait for.
     pub copy_rules: &'a CopyRules,
     /// The answers to [`ReconcilePlan::idle_questions`]; `None` on a host that asks no idle probes.

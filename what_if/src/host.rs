@@ -313,6 +313,7 @@ impl Engine {
                 images: &edge.machine.images,
                 data: &edge.machine.data,
                 suspended: &BTreeMap::new(),
+                hook_waits: &BTreeMap::new(),
                 copy_rules: &BTreeMap::new(),
                 lease,
                 now_boot_ms,

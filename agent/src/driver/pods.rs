@@ -77,6 +77,9 @@ pub trait Pods: Send + Sync {
     /// Lets the start that is under way fail rather than wait for a hook, because another version has been ordered.
     fn supersede(&self, job: &JobId);
 
+    /// The hook that the start under way waits for, and how to end it.
+    fn wait_of(&self, job: &JobId) -> Option<String>;
+
     /// The pods by name.
     fn list<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<v1::PodList, DriverError>>;
 

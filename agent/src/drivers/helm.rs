@@ -114,6 +114,8 @@ pub struct HelmDriver {
     pulls: Mutex<BTreeMap<JobId, images::PullResult>>,
     /// The jobs whose start is under way, although another version has been ordered since.
     superseded: std::sync::Mutex<BTreeSet<JobId>>,
+    /// The reason of each start that waits for a hook.
+    waits: std::sync::Mutex<BTreeMap<JobId, String>>,
     /// The folder for files that one request needs.
     scratch: PathBuf,
     volumes: Option<(Arc<crate::volumes::VolumeStore>, Arc<claims::ClusterClaims>)>,

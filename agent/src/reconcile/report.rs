@@ -186,10 +186,13 @@ fn error(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobErr
     }
 }
 
-/// Says which other job keeps the ordered workload from starting, if nothing else does.
+/// Says which other job or hook keeps the ordered workload from starting, if nothing else does.
 fn waiting(reconciler: &JobReconciler<'_>, order: &AcceptedOrder) -> Option<JobError> {
     let workload = &order.scheduled.workload;
     let input = reconciler.input;
+    if let Some(text) = input.hook_waits.get(reconciler.key) {
+        return Some(wait(text.clone()));
+    }
     let is_due = reconciler.busy.is_none()
         && !reconciler.has_arrived(order, workload)
         && (input.has_images(workload) || input.agent_state.is_on_reserve())

@@ -4,6 +4,7 @@ use storage::Disk;
 
 use super::AgentLoop;
 use crate::backups::BackupRunner;
+use crate::host::naming::job_id;
 use crate::moves::MoveRunner;
 use crate::reconcile::{ReconcileInput, ReconcilePlan, reconcile};
 use crate::volumes::claims::job_of;
@@ -30,6 +31,9 @@ impl<D: Disk> AgentLoop<D> {
             held.map(|(key, _)| (key.clone(), "waits for the restore of its data".to_owned())),
         );
         suspended.extend(self.moves.iter().flat_map(MoveRunner::suspended));
+        let hook_waits = self.busy.keys().filter_map(|key| {
+            Some((key.clone(), self.deps.driver.pods()?.wait_of(&job_id(key)?)?))
+        });
         let mut plan = reconcile(&ReconcileInput {
             agent_state: self.log.state(),
             orders_received: self.orders_received,
@@ -41,6 +45,7 @@ impl<D: Disk> AgentLoop<D> {
             unusable_secrets: &self.unusable_secrets,
             data: &self.data,
             suspended: &suspended,
+            hook_waits: &hook_waits.collect(),
             copy_rules: &self.tasks.copy_rules,
             idle: Some(&self.idle.answers),
             lease: self.lease.at(now_boot_ms),

@@ -266,6 +266,7 @@ impl ModelSimulation {
                 images: &agent.images,
                 data: &agent.data,
                 suspended: &BTreeMap::new(),
+                hook_waits: &BTreeMap::new(),
                 copy_rules: &BTreeMap::new(),
                 lease,
                 now_boot_ms,

@@ -227,6 +227,10 @@ impl Pods for HelmDriver {
         storage::lock(&self.superseded).insert(job.clone());
     }
 
+    fn wait_of(&self, job: &JobId) -> Option<String> {
+        storage::lock(&self.waits).get(job).cloned()
+    }
+
     fn list<'a>(&'a self, job: &'a JobId) -> BoxFuture<'a, Result<v1::PodList, DriverError>> {
         let list = |pods: Vec<Value>| v1::PodList {
             pods: pods.iter().take(PODS_MAX).map(described).collect(),

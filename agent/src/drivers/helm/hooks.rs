@@ -1,11 +1,9 @@
 //! The Jobs and Pods of hooks. One that has ended or cannot start blocks nothing.
 //!
-//! Nothing tells a migration from a hook that hangs, except its time limit. So one that runs is cut off only when that
-//! is over, and only for a version that has changed it, or the objects that it follows. A version that does not have
-//! the hook leaves it alone.
+//! Nothing tells a migration from a hook that hangs, so one with a running container is never cut off. A version that
+//! has the hook waits for it, and another leaves it alone.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -14,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::install::Installation;
 use super::release::{HelmRelease, HelmRevision};
 use super::workloads::{Workloads, failure_of, identity, state_of, text, time_since};
-use super::{HelmDriver, disk, manifest, one_line};
+use super::{HelmDriver, manifest, one_line};
 use crate::driver::{Cause, DriverError, JobId, JobSpec, LogStream};
 
 /// The default limit for each hook, as with Helm.
@@ -23,8 +21,6 @@ pub(super) const HOOK_MAX: Duration = Duration::from_secs(300);
 const EVERY: Duration = Duration::from_secs(3);
 /// A new hook counts as running for this long, because the status of its pod lags behind.
 const STARTUP: Duration = Duration::from_secs(30);
-/// The file in a job's folder with the time limit of the hooks that were begun last, in ms.
-const TIMEOUT: &str = "hook-timeout";
 
 /// The limit for each hook.
 pub(super) fn timeout_of(spec: &JobSpec) -> Duration {
@@ -56,33 +52,18 @@ pub(super) struct RunningHook {
     object: Value,
     /// Its entry in the record of the revision that began it.
     entry: Value,
-    /// The fingerprint of that revision.
-    fingerprint: Option<String>,
 }
 
 impl RunningHook {
-    /// The hooks of a record that do its work when Helm runs `verb`. A name may have the revision or a hash in it.
-    fn successors<'a>(&self, record: &'a Value, verb: &str) -> Vec<&'a Value> {
-        let is_successor = |hook: &&Value| {
+    /// Whether a record has a hook that does its work when Helm runs `verb`. A name may have the revision or a hash in it.
+    fn has_successor(&self, record: &Value, verb: &str) -> bool {
+        let is_successor = |hook: &Value| {
             let mut events = hook["events"].as_array().into_iter().flatten();
             events.any(|event| event.as_str().is_some_and(|event| event.ends_with(verb)))
                 && hook["kind"] == self.entry["kind"]
                 && (hook["name"] == self.entry["name"] || hook["path"] == self.entry["path"])
         };
-        hooks_of(record).filter(is_successor).collect()
-    }
-
-    /// Whether another version has changed it. The same hook would only begin anew, unless it runs after the objects
-    /// are written: then it may wait for an application that only the other version repairs.
-    fn is_replaced_by(&self, successors: &[&Value], fingerprint: &str, verb: &str) -> bool {
-        let runs_at = |time: &str| {
-            let mut events = self.entry["events"].as_array().into_iter().flatten();
-            events.any(|event| event.as_str().and_then(|own| own.strip_prefix(time)) == Some(verb))
-        };
-        let is_post = runs_at("post-") && !runs_at("pre-");
-        self.fingerprint.as_deref().is_some_and(|own| own != fingerprint)
-            && !successors.is_empty()
-            && successors.iter().all(|hook| is_post || hook["manifest"] != self.entry["manifest"])
+        hooks_of(record).any(is_successor)
     }
 }
 
@@ -138,8 +119,7 @@ impl HelmDriver {
                     let has_succeeded = state_of(hook).is_none();
                     if is_at_work(hook, &all) {
                         let (object, entry) = (hook.clone(), entry.clone());
-                        let fingerprint = revision.fingerprint.clone();
-                        found.running.push(RunningHook { object, entry, fingerprint });
+                        found.running.push(RunningHook { object, entry });
                     } else if seen.insert(identity(hook))
                         && (!has_succeeded || !revision.was_deployed())
                     {
@@ -165,49 +145,31 @@ impl HelmDriver {
         verb: &str,
     ) -> Result<(), DriverError> {
         let (spec, began) = (wanted.spec, Instant::now());
-        let file = self.dir(wanted.job).join(TIMEOUT);
-        let earlier = fs::read_to_string(&file).ok().and_then(|ms| ms.parse().ok());
-        let limit = earlier.map_or(HOOK_MAX, Duration::from_millis).max(timeout_of(spec));
-        let mut announced = BTreeSet::new();
         loop {
             if self.is_superseded(wanted.job) {
                 return Err(superseded());
             }
-            let Leftovers { running, mut idle } = self.leftovers(&wanted.release, history).await?;
-            let (mut awaited, mut keeps_any) = (None, false);
-            for hook in running {
-                let successors = hook.successors(record, verb);
-                if successors.is_empty() && record.is_object() {
-                    keeps_any = true;
-                } else if age_of(&hook.object) >= limit
-                    && hook.is_replaced_by(&successors, &wanted.fingerprint, verb)
-                {
-                    idle.push(hook.object);
-                } else {
-                    awaited = Some(hook.object);
-                }
-            }
+            let Leftovers { running, idle } = self.leftovers(&wanted.release, history).await?;
+            let awaited =
+                running.iter().find(|hook| !record.is_object() || hook.has_successor(record, verb));
             let Some(hook) = awaited else {
                 // Their pods have to end before those of the new hooks begin.
                 let flags = ["--ignore-not-found", "--cascade=foreground"];
                 for hook in &idle {
                     self.kubernetes.patient().on(hook, "delete", &flags).await?;
                 }
-                let limit = if keeps_any { limit } else { timeout_of(spec) };
-                let written = fs::write(&file, limit.as_millis().to_string());
-                return written.map_err(disk("write the time limit of hooks"));
+                return Ok(());
             };
-            let (kind, namespace, name) = identity(&hook);
-            if announced.insert(name.to_owned()) {
-                let line =
-                    format!("waits for hook {name} of the earlier version, which still runs\n");
-                self.log((wanted.job, spec), LogStream::Stdout, line.as_bytes());
+            let (kind, namespace, name) = identity(&hook.object);
+            let kind = kind.to_lowercase();
+            let message = format!(
+                "hook {name} of an earlier attempt still runs: wait for it, or run `kubectl delete {kind} {name} -n {namespace}`"
+            );
+            let told = storage::lock(&self.waits).insert(wanted.job.clone(), message.clone());
+            if told.as_ref() != Some(&message) {
+                self.log((wanted.job, spec), LogStream::Stdout, format!("{message}\n").as_bytes());
             }
             if began.elapsed() >= patience_of(spec) {
-                let kind = kind.to_lowercase();
-                let message = format!(
-                    "hook {name} of an earlier attempt still runs: wait for it, or run `kubectl delete {kind} {name} -n {namespace}`"
-                );
                 return Err(failure(spec, message));
             }
             sleep(EVERY).await;

@@ -283,7 +283,9 @@ impl HelmDriver {
         let (cluster, values) = (&self.kubernetes, wanted.values.to_string());
         let record = apply::render(cluster, &all, &values).await?;
         if has_hooks {
-            self.make_way_for_hooks(wanted, history, &record, all[0]).await?;
+            let waited = self.make_way_for_hooks(wanted, history, &record, all[0]).await;
+            storage::lock(&self.waits).remove(wanted.job);
+            waited?;
         }
         let is_return = wanted.step.is_return;
         all.extend(apply::flags(cluster, &wanted.release, history, &record, is_return).await?);

@@ -51,7 +51,7 @@ impl HelmDriver {
         kubernetes: Kubernetes,
         pull_secrets: Arc<PullSecrets>,
     ) -> Self {
-        let (known, compared, pauses, pulls, superseded, volumes) = Default::default();
+        let (known, compared, pauses, pulls, superseded, waits, volumes) = Default::default();
         Self {
             jobs,
             kubernetes,
@@ -61,6 +61,7 @@ impl HelmDriver {
             pauses,
             pulls,
             superseded,
+            waits,
             scratch,
             volumes,
         }

@@ -85,7 +85,7 @@ async fn return_runs_no_upgrade_hooks() {
 }
 
 #[tokio::test]
-async fn running_hook_is_cut_off_only_if_it_is_overdue_and_changed() {
+async fn hook_is_deleted_only_if_no_container_runs() {
     const OLD: &str = "2020-01-01T00:00:00Z";
     let (same, changed) = ("kind: Job\nmetadata: {name: migrate}", "kind: Job");
     let (waits, upgrades): (&[&str], &[&str]) = (&[], &["helm upgrade"]);
@@ -96,10 +96,9 @@ async fn running_hook_is_cut_off_only_if_it_is_overdue_and_changed() {
         (pre, "", true, "migrate-2", "a", changed, waits),
         (pre, "", true, "notify", "b", changed, upgrades),
         (pre, OLD, true, "migrate", "a", same, waits),
-        (pre, OLD, true, "migrate", "a", changed, replaces),
+        (pre, OLD, true, "migrate", "a", changed, waits),
         (pre, OLD, false, "migrate", "a", same, replaces),
-        (post, "", true, "migrate", "a", same, waits),
-        (post, OLD, true, "migrate", "a", same, replaces),
+        (post, OLD, true, "migrate", "a", same, waits),
     ] {
         let (mut cluster, history) = Cluster::installed(DEPLOYED).await;
         cluster.set("history", &format!("{history}3 v3 failed muster other.3;"));
@@ -140,6 +139,31 @@ async fn running_hook_holds_up_a_retry_but_no_return() {
     cluster.step = Some(ChartStep::default());
     cluster.start("0.0", &password("new")).await.unwrap();
     assert_calls(&cluster.changes(), &["kubectl delete Job migrate", "helm upgrade"]);
+}
+
+#[tokio::test]
+async fn start_that_waits_for_a_hook_tells_how_to_end_it() {
+    use crate::driver::pods::Pods;
+    let (cluster, history) = Cluster::installed(DEPLOYED).await;
+    cluster.set("history", &format!("{history}3 v3 failed muster other.3;"));
+    cluster.set_hook("Suspended");
+    let end_hook = async {
+        let told = loop {
+            match cluster.driver.wait_of(&cluster.job) {
+                Some(told) => break told,
+                None => tokio::task::yield_now().await,
+            }
+        };
+        assert!(told.ends_with("`kubectl delete job migrate -n default`"), "{told}");
+        cluster.set_objects("workloads", &[]);
+        std::future::pending::<()>().await;
+    };
+    let secrets = password("new");
+    tokio::select! {
+        started = cluster.start("0.0", &secrets) => assert!(started.is_ok(), "{started:?}"),
+        () = end_hook => {}
+    }
+    assert_eq!(cluster.driver.wait_of(&cluster.job), None);
 }
 
 #[tokio::test]
