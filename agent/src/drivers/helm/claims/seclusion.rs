@@ -55,9 +55,17 @@ impl ClusterClaims {
             memory.pauses.insert(job.clone(), Arc::downgrade(&token));
         });
         let (end, ended) = oneshot::channel::<()>();
-        let claims = self.clone();
+        let (claims, own) = (self.clone(), job.clone());
         self.runtime.spawn(async move {
-            _ = ended.await;
+            // No further operation of Helm begins. One under way is not awaited: its hook may need the other pods.
+            let no_helm = async {
+                let _turn = claims.turn(&own).await;
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                _ = ended => {}
+                () = no_helm => {}
+            }
             sleep(GRACE).await;
             drop(token);
             claims.expect_changes();
