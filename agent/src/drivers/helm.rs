@@ -98,6 +98,8 @@ struct Notes {
     /// The names of the claims in its manifest; `None` if an earlier release has installed it.
     claims: Option<BTreeSet<String>>,
     started_with: BTreeSet<configuration::Configuration>,
+    /// Whether it was scaled up from zero, and has not been ready since.
+    is_waking: bool,
 }
 
 /// Installs charts on one cluster.

@@ -176,6 +176,35 @@ impl HelmDriver {
         }
     }
 
+    /// Lets a release that has just been scaled up become ready, because the hooks of `record` may need its database.
+    /// The update may be the repair of that version, so it keeps half of its time.
+    pub(super) async fn await_waking(
+        &self,
+        wanted: &Installation<'_>,
+        record: &Value,
+    ) -> Result<(), DriverError> {
+        let is_pre_upgrade = |hook: &Value| {
+            hook["events"].as_array().is_some_and(|events| events.contains(&"pre-upgrade".into()))
+        };
+        if !self.notes(wanted.job).is_waking || !hooks_of(record).any(is_pre_upgrade) {
+            return Ok(());
+        }
+        let (job, until) = (wanted.job, Instant::now() + patience_of(wanted.spec) / 2);
+        let line = b"waits for the pods of the present version, which its hooks may need\n";
+        self.log((job, wanted.spec), LogStream::Stdout, line);
+        while Instant::now() < until {
+            if self.is_superseded(job) {
+                return Err(superseded());
+            }
+            let all = Workloads::new(self.kubernetes.list(super::pods::KINDS).await?);
+            if all.unready(&wanted.release, &[]).is_none() {
+                break;
+            }
+            sleep(EVERY).await;
+        }
+        self.keep_notes(job, &super::Notes { is_waking: false, ..self.notes(job) })
+    }
+
     pub(super) fn is_superseded(&self, job: &JobId) -> bool {
         storage::lock(&self.superseded).contains(job)
     }

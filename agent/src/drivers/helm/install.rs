@@ -136,6 +136,7 @@ impl HelmDriver {
         if notes.restart.as_deref().unwrap_or(NEVER) == wanted.restart
             && self.resume_unchanged(&wanted, &history, &all).await?
         {
+            notes.is_waking = true;
             return self.mark_running(job, &notes).await;
         }
         let installed = self.replace(&wanted, &rest, (&notes, &history), &all).await?;
@@ -157,6 +158,7 @@ impl HelmDriver {
             images: notes.images,
             claims: Some(claims::named_in(&installed)),
             started_with: self.notes(job).started_with,
+            is_waking: false,
         };
         // A hook may have made the pods of the version before crash. Without an answer, the first look begins the count.
         let earlier = BTreeSet::from_iter(all.iter().map(|object| text(object, "/metadata/uid")));
@@ -194,6 +196,7 @@ impl HelmDriver {
             && !wanted.step.is_return
             && notes.chart.as_ref().is_none_or(|last| last == wanted.chart)
         {
+            self.keep_notes(wanted.job, &Notes { is_waking: true, ..self.notes(wanted.job) })?;
             pods::resume(cluster, &before, "").await?;
             before = pods::workloads(cluster, release).await?;
         }
@@ -286,6 +289,7 @@ impl HelmDriver {
             let waited = self.make_way_for_hooks(wanted, history, &record, all[0]).await;
             storage::lock(&self.waits).remove(wanted.job);
             waited?;
+            self.await_waking(wanted, &record).await?;
         }
         let is_return = wanted.step.is_return;
         all.extend(apply::flags(cluster, &wanted.release, history, &record, is_return).await?);

@@ -254,6 +254,7 @@ impl HelmDriver {
         }
         if problem.is_none() {
             notes.started_with.clear();
+            notes.is_waking = false;
         }
         problem
     }

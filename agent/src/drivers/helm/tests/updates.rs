@@ -167,6 +167,22 @@ async fn start_that_waits_for_a_hook_tells_how_to_end_it() {
 }
 
 #[tokio::test]
+async fn hook_waits_for_the_pods_only_of_a_resumed_version() {
+    let (cluster, _) = Cluster::installed(DEPLOYED).await;
+    cluster.set("dry-run", &json!({ "hooks": [{ "events": ["pre-upgrade"] }] }).to_string());
+    let has_waited = async |secret: &str| {
+        cluster.start("0.0", &password(secret)).await.unwrap();
+        let log = cluster.driver.logs(&cluster.job, LogStream::Stdout, LogPosition::default(), 999);
+        String::from_utf8_lossy(&log.await.unwrap().bytes).contains("waits for the pods")
+    };
+    assert!(!has_waited("secret-one").await);
+    let mut db = object("StatefulSet", "db", json!({ "spec": { "replicas": 0 } }));
+    db["metadata"]["annotations"]["muster/start-with"] = "{}".into();
+    cluster.set_objects("workloads", &[db]);
+    assert!(has_waited("secret-two").await);
+}
+
+#[tokio::test]
 async fn hook_that_outlasts_the_deadline_fails_the_update() {
     let (mut cluster, _) = Cluster::installed(DEPLOYED).await;
     cluster.set_hook("Suspended");
