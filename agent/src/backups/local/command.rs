@@ -183,21 +183,20 @@ impl DiskBackups {
             let mut nowhere = tokio::io::sink();
             Ok(tokio::try_join!(write, tokio::io::copy(&mut output, &mut nowhere))?.0)
         };
-        let _alone = match self.chart_of(owner, program).await? {
+        let (_alone, folders) = match self.chart_of(owner, program).await? {
             Some(chart) => {
                 let alone = self.store.claims()?.seclude(&chart.job, &program.pod).await;
-                Some(alone.map_err(|error| not_running(&error))?)
+                let folders = chart.claims.into_iter().filter_map(|claim| claim.folder);
+                (Some(alone.map_err(|error| not_running(&error))?), folders.collect())
             }
-            None => None,
+            None => {
+                // Without a job it may be a chart whose Kubernetes is silent for a moment.
+                self.job_of(owner, program).await?;
+                (None, vec![self.cluster(owner)])
+            }
         };
-        let server = self.execute(owner, ("load", program), send).await?;
+        self.execute(owner, ("load", program), send).await?;
         // The command may not have synced its files, and the download is deleted next.
-        let folders = match server {
-            Server::Job(_) => vec![self.cluster(owner)],
-            Server::Pod(_) => {
-                self.claims_of(owner).into_iter().filter_map(|claim| claim.folder).collect()
-            }
-        };
         self.run(move |_, _| {
             for folder in folders {
                 nix::unistd::syncfs(std::fs::File::open(folder)?).map_err(io::Error::from)?;
