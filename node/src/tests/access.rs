@@ -179,6 +179,7 @@ fn has_no_other_end(path: &str) -> bool {
         "Infrastructure/Retry",
         "Backups/Forget",
         "Backups/History",
+        "Backups/RehearseBackup",
         "Backups/Run",
         "Backups/Verify",
         "Volumes/AcceptLoss",

@@ -57,6 +57,14 @@ pub(super) async fn call(
                 "List" => ask!(channel, backups_client::BackupsClient.list(all)),
                 "Run" => ask!(channel, backups_client::BackupsClient.run(asked)),
                 "Verify" => ask!(channel, backups_client::BackupsClient.verify(asked)),
+                "RehearseBackup" => {
+                    ask!(channel, backups_client::BackupsClient.rehearse_backup(asked))
+                }
+                "ListRehearsals" => {
+                    let all =
+                        v1::ListRehearsalsRequest { tenant: all.tenant, ..Default::default() };
+                    ask!(channel, backups_client::BackupsClient.list_rehearsals(all))
+                }
                 "Retire" => {
                     let resource = "tenants/acme/clusters/c1".to_owned();
                     let asked = v1::RetireRepositoryRequest { resource, ..Default::default() };
