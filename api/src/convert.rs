@@ -36,6 +36,7 @@ pub mod package;
 mod people;
 mod process;
 mod product;
+pub mod rehearsal;
 pub mod rejection;
 pub mod release;
 pub mod restore;

@@ -36,6 +36,7 @@ pub(crate) fn strategy_to_proto(strategy: &Strategy) -> v1::Strategy {
         progress_deadline_ms: *strategy.progress_deadline_ms,
         restore_data: strategy.restore_data.then_some(true),
         ignore_windows: strategy.ignore_windows.then_some(true),
+        rehearse: strategy.rehearse.then_some(true),
         before_update: choice_to_proto(*strategy.before_update),
         on_failure: match *strategy.on_failure {
             OnFailure::Rollback => v1::OnFailure::Rollback,
@@ -82,6 +83,7 @@ pub(crate) fn strategy_from_proto(strategy: Option<v1::Strategy>) -> FieldResult
         progress_deadline_ms: strategy.progress_deadline_ms.into(),
         restore_data: strategy.restore_data.unwrap_or(false).into(),
         ignore_windows: strategy.ignore_windows.unwrap_or(false).into(),
+        rehearse: strategy.rehearse.unwrap_or(false).into(),
         before_update: choice_from_proto(strategy.before_update)?.into(),
     })
 }

@@ -438,6 +438,7 @@ fn update() -> impl Strategy<Value = UpdateStrategy> {
             on_failure: on_failure.into(),
             respect_maintenance: (max_unavailable % 2 == 0).into(),
             ignore_windows: (max_unavailable % 13 == 0).into(),
+            rehearse: (max_unavailable % 17 == 0).into(),
             max_surge: (max_unavailable % 3).into(),
             restore_data: (max_unavailable % 7 == 0).into(),
             before_update: [model::BeforeUpdate::Optional, model::BeforeUpdate::Never]
