@@ -55,16 +55,10 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             Key::Cluster(tenant, cluster) | Key::DeploymentCluster(tenant, _, cluster) => {
                 route.tenant(tenant).clusters.insert(cluster.clone());
             }
-            Key::Job(key) => {
-                route.tenant(&key.tenant).clusters.insert(key.cluster.clone());
-            }
+            Key::Job(key) => route.cluster(&key.tenant, &key.cluster),
             // Jobs may wait for it, and it may have a deadline.
-            Key::Task(key) => {
-                route.tenant(&key.tenant).clusters.insert(key.cluster.clone());
-            }
-            Key::Volume(key) => {
-                route.tenant(&key.tenant).clusters.insert(key.cluster.clone());
-            }
+            Key::Task(key) => route.cluster(&key.tenant, &key.cluster),
+            Key::Volume(key) => route.cluster(&key.tenant, &key.cluster),
             // It has come for another architecture, for which jobs may be waiting.
             Key::Image(tenant, _) if change.before.is_some() && change.after.is_some() => {
                 route.all_clusters(state, tenant);
@@ -85,6 +79,9 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             // No plan for jobs reads them. They act through the rows of rollouts and hosts, which wake their clusters.
             Key::Object(tenant, ObjectKind::Window | ObjectKind::Operation, _) => {
                 route.tenant(tenant).rollouts = true;
+            }
+            Key::Backup(key) if has_new_rehearsal(change) => {
+                route.tenant(&key.tenant).rollouts = true
             }
             Key::Image(..)
             | Key::Binding(..)
@@ -139,6 +136,17 @@ fn reveals_past(change: &RowChange) -> bool {
     is_unknown(&change.before) && !is_unknown(&change.after)
 }
 
+/// Whether a host has answered the order to rehearse an update.
+fn has_new_rehearsal(change: &RowChange) -> bool {
+    let id = |row: &Option<Row>| match row {
+        Some(Row::Backup(record)) => {
+            Some(record.rehearsals.results.get(&model::RehearsalKind::Update)?.0.id)
+        }
+        _ => None,
+    };
+    id(&change.before) != id(&change.after)
+}
+
 fn is_only_session(change: &RowChange) -> bool {
     matches!((&change.before, &change.after), (Some(Row::Host(was)), Some(Row::Host(is))) if is.differs_only_in_session(was))
 }
@@ -158,6 +166,10 @@ fn is_only_summary(change: &RowChange) -> bool {
 }
 
 impl WakeTargets {
+    fn cluster(&mut self, tenant: &Name, cluster: &Name) {
+        self.tenant(tenant).clusters.insert(cluster.clone());
+    }
+
     fn all_clusters(&mut self, state: &State, tenant: &Name) {
         let all = state.clusters.iter().filter(|((of, _), _)| of == tenant);
         self.tenant(tenant).clusters.extend(all.map(|((_, name), _)| name.clone()));

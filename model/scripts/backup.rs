@@ -82,6 +82,8 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
         host_paths: model::HostPathChoices { saved, omitted }.into(),
         login_per_cluster: (logins.as_deref() == Some("each")).into(),
         shared_login: (logins.as_deref() == Some("shared")).into(),
+        rehearse: Default::default(),
+        checks: Default::default(),
     })
 }
 

@@ -3,6 +3,7 @@
 //! The backups themselves are in restic repositories, which only hosts open. The state keeps one record for each
 //! deployment, cluster and host. A record outlives all three and the policy, because a restore starts from it.
 
+mod commands;
 mod coverage;
 mod failure;
 mod generations;
@@ -152,6 +153,8 @@ pub struct BackupRecord {
     pub versions: Added<1733, Option<Vec<Version>>>,
     /// The ids of the last backups of data that was deleted, until a backup is restored. Newer ones may be of empty volumes.
     pub before_deletions: Added<1882, Vec<String>>,
+    /// Its rehearsals, which need no policy.
+    pub rehearsals: Added<1806, crate::Rehearsals>,
 }
 
 /// A command about the record of a [`BackupKey`]. Variants are appended only.
@@ -168,6 +171,16 @@ pub enum BackupCommand {
     },
     /// Remove a record that no policy keeps up to date. The repository stays as it is.
     Forget,
+    /// Request a drill now, or the rehearsal of a planned version.
+    Rehearse(
+        #[serde(serialize_with = "crate::common::added::added_value::<18, _, _>")]
+        Option<Box<crate::RehearsedVersion>>,
+    ),
+    /// An agent's result. One that answers no present order is ignored.
+    Rehearsed(
+        #[serde(serialize_with = "crate::common::added::added_value::<18, _, _>")]
+        Box<crate::RehearsalResult>,
+    ),
 }
 
 impl BackupKey {
@@ -224,6 +237,9 @@ impl fmt::Display for BackupRecord {
         }
         for copy in &self.update.copies {
             write!(f, "; copy {} from before revision {}", copy.id, copy.before)?;
+        }
+        for (kind, (result, _)) in &self.rehearsals.results {
+            write!(f, "; {kind:?} rehearsal {:?}", result.outcome)?;
         }
         if self.is_running() {
             f.write_str("; backup requested")?;

@@ -38,6 +38,7 @@ mod pin;
 mod product;
 mod prune;
 mod reason;
+mod rehearsal;
 mod release;
 mod report;
 mod restart;

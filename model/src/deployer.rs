@@ -272,6 +272,7 @@ fn check_strategy(old: &Strategy, new: &Strategy) -> CheckResult {
         ignore_windows,
         restore_data,
         before_update,
+        rehearse,
         max_unavailable: _,
         waves: _,
         on_failure: _,
@@ -281,6 +282,7 @@ fn check_strategy(old: &Strategy, new: &Strategy) -> CheckResult {
     let is_alike =
         (respect_maintenance, ignore_windows) == (&old.respect_maintenance, &old.ignore_windows);
     require(is_alike, "spec.strategy", "change whether updates wait for windows")?;
+    require(**rehearse || !*old.rehearse, "spec.strategy", "turn rehearsals off")?;
     let is_alike = (restore_data, before_update) == (&old.restore_data, &old.before_update);
     require(is_alike, "spec.strategy", "change how updates copy and restore data")
 }

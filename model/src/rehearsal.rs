@@ -3,9 +3,14 @@
 //! Orders are derived from the state, and a host stores nothing about them. The last result of each kind is in the
 //! [`BackupRecord`](crate::BackupRecord) of the deployment and host.
 
-use crate::{JobKey, Name, Schedule, Timestamp, Version, Workload};
+mod gate;
+mod order;
+mod version;
+
+use crate::{JobKey, Name, Revision, Schedule, Timestamp, Version, Workload};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
+pub(crate) use version::reasons;
 
 /// The subject of a rehearsal. Variants are appended only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -117,4 +122,17 @@ pub struct RehearsalResult {
     pub left_out: BTreeMap<Name, String>,
     /// The masked end of the output of the job or command that failed. Only readers of logs get it.
     pub output: String,
+}
+
+/// The rehearsals of one deployment on one host. They go when either leaves the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Rehearsals {
+    /// The last result of each kind, with its time.
+    pub results: BTreeMap<RehearsalKind, (RehearsalResult, Timestamp)>,
+    /// The time at which a restore last passed.
+    pub restore_passed_at: Option<Timestamp>,
+    /// The revision of the open request for a drill, which is the id of its order.
+    pub drill: Option<Revision>,
+    /// The same for a plan, with its version. The request has removed the result of the plan before.
+    pub plan: Option<Box<(Revision, RehearsedVersion)>>,
 }

@@ -171,6 +171,7 @@ pub fn to_proto(rollout: &Rollout) -> v1::Rollout {
         overtaken: _,
         returns_data: _,
         has_urgent_secrets: _,
+        resumes: _,
     } = rollout;
     let awaits_approval = rollout.awaits_approval();
     let (phase, soaks_until) = match *phase {

@@ -1,6 +1,6 @@
 //! The fields of a backup policy, and their rules.
 
-use super::{BackupMode, BeforeUpdate, HostPathChoices};
+use super::{BackupMode, BeforeUpdate, HostPathChoices, commands::check_command};
 use crate::{
     Added, Meta, Name, ObjectKind, ObjectSpec, Rejection, RepositoryAddress, RepositoryKind,
     Schedule, State,
@@ -43,6 +43,10 @@ pub struct BackupPolicy {
     pub login_per_cluster: Added<1844, bool>,
     /// Whether somebody has accepted that several clusters get the same login.
     pub shared_login: Added<1845, bool>,
+    /// The times of drills. Only its `cron` counts, in the zone of the backups.
+    pub rehearse: Added<1808, Option<Schedule>>,
+    /// The command that judges the data in a rehearsal, by deployment.
+    pub checks: Added<1809, BTreeMap<Name, crate::RehearsalCheck>>,
 }
 
 /// The way in which the data of a deployment is read. Variants are appended only.
@@ -220,14 +224,7 @@ impl BackupPolicy {
                 return invalid(&format!("dumps.{name}.pod"), rule);
             }
             for (field, command) in [("dump", dump), ("load", load)] {
-                let bytes: usize = command.iter().map(|word| word.len() + 1).sum();
-                if command.first().is_none_or(String::is_empty)
-                    || bytes > 4 * TEXT_MAX_BYTES
-                    || command.iter().any(|word| word.contains('\0'))
-                {
-                    let rule = format!("{field} is a program with its arguments, of up to 4 KiB");
-                    return invalid(&format!("dumps.{name}.{field}"), rule);
-                }
+                check_command(&format!("dumps.{name}"), field, command)?;
             }
         }
         let bytes = self.schedule.cron.len() + self.schedule.time_zone.len();
@@ -248,6 +245,7 @@ impl BackupPolicy {
         if *self.format < Self::FOLDERS && self.deployments.values().any(has_both) {
             return invalid("format", "a deployment in both live and dumps needs `format: 2`");
         }
+        self.check_rehearsals()?;
         self.host_paths.check(&self.repository)?;
         self.check_repository()
     }
@@ -324,6 +322,7 @@ impl State {
         };
         self.missing_backup_secret(tenant, policy, None)
             .or_else(|| policy.deployments.iter().find_map(problem))
+            .or_else(|| self.idle_check(tenant, policy))
             .or_else(other_user)
             .or_else(|| {
                 let Rejection { message, remedy, .. } =

@@ -228,6 +228,10 @@ impl State {
     fn add_needs_of_data(&self, tenant: &Name, needed: &mut Needed) {
         let mut unlisted = BTreeMap::new();
         for (key, record) in self.backups_of(tenant, None, None) {
+            for job in record.rehearsals.plan.iter().flat_map(|plan| &plan.1.jobs) {
+                needed.add_workload(&job.workload);
+                job.migrations.iter().for_each(|step| needed.add_workload(&step.workload));
+            }
             let newest = record.newest.iter().map(|own| &own.version);
             needed.of_backups.extend(record.versions.iter().flatten().chain(newest).cloned());
             if let (None, Some(newest)) = (&*record.versions, &record.newest) {

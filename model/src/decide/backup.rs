@@ -215,6 +215,12 @@ impl Decision<'_> {
                 }
                 (record.verify, record.verify_id) = (self.context.revision, id.clone());
             }
+            BackupCommand::Rehearse(plan) => {
+                self.request_rehearsal(key, plan.as_deref(), &mut record.rehearsals)?
+            }
+            BackupCommand::Rehearsed(result) => {
+                self.add_rehearsal(key, result, &mut record.rehearsals)
+            }
             BackupCommand::Forget => {
                 if let Some(target) = self.state.backup_target(&key.tenant, key.clone()) {
                     let user = format!("backuppolicies/{}", target.meta.name);
@@ -225,7 +231,7 @@ impl Decision<'_> {
                     let remedy = "restore the data or accept its loss first".to_owned();
                     return Err(Rejection { remedy, ..Code::InUse.reject(message) });
                 }
-                record = BackupRecord::default();
+                record = BackupRecord { rehearsals: record.rehearsals, ..Default::default() };
                 if self.state.keeps_copies(key) {
                     record.update.clone_from(&before.update);
                 }

@@ -89,6 +89,7 @@ impl Decision<'_> {
         self.check_size(tenant, name, &numbers)?;
         self.check_size_of_providers(tenant, name)?;
         self.check_no_backup_password(tenant, name)?;
+        self.check_rehearsable(tenant, name, earlier.deployment(tenant, name))?;
         // Last, so that a caller who is about to create the secrets learns of every other obstacle first.
         without_secrets.map_or(Ok(()), Err)?;
         self.follow(tenant, name);

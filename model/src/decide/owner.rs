@@ -118,9 +118,10 @@ fn owner(command: &Command) -> (Owner<'_>, &'static str) {
 
 fn volume_owner(command: &VolumeCommand) -> (Owner<'_>, &'static str) {
     match command {
-        VolumeCommand::Backup(key, crate::BackupCommand::Report(_)) => {
-            (Owner::Agent(&key.tenant, &key.host), "backups")
-        }
+        VolumeCommand::Backup(
+            key,
+            crate::BackupCommand::Report(_) | crate::BackupCommand::Rehearsed(_),
+        ) => (Owner::Agent(&key.tenant, &key.host), "backups"),
         VolumeCommand::Report { tenant, host, .. }
         | VolumeCommand::ReportClaims { tenant, host, .. }
         | VolumeCommand::ReportMissing { tenant, host, .. }

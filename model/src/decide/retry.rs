@@ -37,7 +37,14 @@ impl Decision<'_> {
             &crate::TaskOwner::Deployment(deployment.clone()),
             cluster,
         );
-        let changed = self.resume_restart(tenant, deployment) || migrations || !keys.is_empty();
+        let row = self.state.deployment(tenant, deployment);
+        let failed = row.and_then(|row| self.state.failed_rehearsal(tenant, row));
+        let resumes = failed.is_some_and(|failed| cluster.is_none_or(|only| *only == failed));
+        if resumes {
+            self.pause_rollout(tenant, deployment, false)?;
+        }
+        let changed =
+            self.resume_restart(tenant, deployment) || resumes || migrations || !keys.is_empty();
         for key in keys {
             self.emit(Event::JobRetried { key });
         }

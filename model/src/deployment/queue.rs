@@ -1,4 +1,4 @@
-//! Keeps the clusters of a wave from their update until their maintenance window opens.
+//! Keeps the clusters of a wave from their update until they have rehearsed it, and their maintenance window opens.
 
 use super::{
     rollout::{is_affected, is_reachable, spec_to_renew},
@@ -124,14 +124,20 @@ impl<'a> WindowQueue<'a> {
         !is_reachable(self.state, &at)
     }
 
+    /// Like [`Self::wait`], with rehearsals. They run while the cluster waits for its window.
+    fn gate(&self, cluster: &Name) -> Result<Option<WindowWait>, String> {
+        let rehearsal = self.state.rehearsal_wait(self.tenant, self.row, cluster)?;
+        Ok(self.wait(cluster).or(rehearsal))
+    }
+
     /// Queues a wave in which a cluster has to wait. The next step begins the others.
     pub(super) fn hold_back(&self, step: RolloutStep) -> RolloutStep {
         match step {
             RolloutStep::Begin { wave, clusters }
-                if clusters.iter().any(|cluster| self.wait(cluster).is_some()) =>
+                if clusters.iter().any(|cluster| self.gate(cluster) != Ok(None)) =>
             {
                 let wait = |cluster: &Name| {
-                    self.wait(cluster).unwrap_or(WindowWait {
+                    self.gate(cluster).ok().flatten().unwrap_or(WindowWait {
                         until: Timestamp(0),
                         text: "about to begin".to_owned(),
                     })
@@ -186,7 +192,8 @@ impl<'a> WindowQueue<'a> {
         Some(Vec::from_iter(frozen)).filter(|all| !all.is_empty()).map(RolloutStep::Withdraw)
     }
 
-    /// Begins the queued clusters that need not wait any longer, or notes new reasons of the others.
+    /// Begins the queued clusters that need not wait any longer, or notes new reasons of the others. A failed rehearsal
+    /// halts the update.
     pub(super) fn step(
         &self,
         wave: u32,
@@ -194,12 +201,13 @@ impl<'a> WindowQueue<'a> {
     ) -> Option<RolloutStep> {
         let (mut open, mut changed) = (Vec::new(), Vec::new());
         for ((.., cluster), part) in queued {
-            match self.wait(cluster) {
-                None => open.push(cluster.clone()),
-                Some(wait) if part.queued.as_deref() != Some(&wait) => {
+            match self.gate(cluster) {
+                Err(reason) => return Some(RolloutStep::Halt { cluster: cluster.clone(), reason }),
+                Ok(None) => open.push(cluster.clone()),
+                Ok(Some(wait)) if part.queued.as_deref() != Some(&wait) => {
                     changed.push((cluster.clone(), wait))
                 }
-                Some(_) => {}
+                Ok(Some(_)) => {}
             }
         }
         if !open.is_empty() {
@@ -268,4 +276,11 @@ pub(crate) fn kept_back<'a>(
             && queue.wait(&at.2).is_some()
     })?;
     Some(&at.2)
+}
+
+/// The wait of the queued cluster that is next; empty without one.
+pub(crate) fn first_wait(state: &State, tenant: &Name, deployment: &Name) -> String {
+    let parts = state.deployment_clusters_of(tenant, deployment);
+    let waits = parts.filter_map(|(_, part)| part.queued.as_deref());
+    waits.min().map(|wait| wait.text.clone()).unwrap_or_default()
 }

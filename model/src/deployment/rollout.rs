@@ -18,8 +18,10 @@ mod step;
 pub use approval::CANARY_ANNOTATION;
 pub(super) use approval::is_absent_from_approval;
 pub(super) use choice::PendingClusters;
-pub(super) use evidence::{UpdateEvidence, is_affected, is_reachable};
-pub(crate) use evidence::{awaited, can_prove, crashing_jobs, flapping_jobs, is_proven};
+pub(super) use evidence::{UpdateEvidence, is_reachable};
+pub(crate) use evidence::{
+    awaited, can_prove, crashing_jobs, flapping_jobs, is_affected, is_proven,
+};
 pub(super) use growth::wave_size;
 pub(super) use removal::watches_removal;
 pub(crate) use renewal::{spec_to_renew, update_waits};
@@ -140,6 +142,8 @@ pub struct Rollout {
     pub returns_data: crate::Added<1891, bool>,
     /// Whether its changed secrets ignore windows and freezes, while its version waits for them.
     pub has_urgent_secrets: crate::Added<1802, bool>,
+    /// The number of times that it was resumed with rehearsals. Each time they begin again.
+    pub resumes: crate::Added<1819, u32>,
 }
 
 /// The cause for which a rollout is paused or held.
@@ -225,8 +229,8 @@ pub enum RolloutStep {
     RenewStable,
     /// A freeze has begun while these clusters deferred the update. Each keeps the revision that it runs, and is queued.
     Withdraw(Vec<(Name, Revision, crate::WindowWait)>),
-    /// The update has failed its probation on a cluster. It goes no further, and the other clusters keep it, also
-    /// if it has finished and cannot be taken back.
+    /// The update has failed its rehearsal or probation on a cluster. It goes no further, and the other clusters keep it,
+    /// also if it has finished and cannot be taken back.
     Halt {
         /// The cluster.
         cluster: Name,

@@ -26,6 +26,8 @@ pub struct Strategy {
     pub before_update: Added<1860, crate::BeforeUpdate>,
     /// Whether updates begin outside maintenance windows. `respect_maintenance` prevails.
     pub ignore_windows: Added<1848, bool>,
+    /// Whether each site rehearses an update on a copy of its data first.
+    pub rehearse: Added<1807, bool>,
 }
 
 impl Strategy {
@@ -41,6 +43,7 @@ impl Strategy {
             restore_data: Added::default(),
             before_update: Added::default(),
             ignore_windows: Added::default(),
+            rehearse: Added::default(),
         }
     }
 

@@ -4,8 +4,8 @@ use super::StateWriter;
 use crate::{
     Added, Application, CatalogEntry, Condition, Counts, Deployment, DeploymentCluster,
     DeploymentRevision, DeploymentSpec, DeploymentState, GenerationNote, Indicator, Meta, Name,
-    Package, ReplicaMode, Revision, State, Status, Summary, Version, event::WrittenMeta,
-    limits::REVISIONS_MAX, release::CERTIFIED,
+    Package, Rehearsals, ReplicaMode, Revision, State, Status, Summary, Version,
+    event::WrittenMeta, limits::REVISIONS_MAX, release::CERTIFIED,
 };
 use std::collections::BTreeMap;
 
@@ -334,7 +334,30 @@ impl StateWriter<'_> {
             row.num_partitions.extend(numbers.map(|(name, number)| (name.clone(), *number)));
             self.state.frozen.put(owner, row);
         }
+        self.forget_rehearsals(&at, |_| true);
         self.state.put_deployment_cluster(at, None);
+    }
+
+    /// Removes the rehearsals of a deployment on some hosts of a cluster, and the records that have nothing else.
+    pub(super) fn forget_rehearsals(
+        &mut self,
+        at: &(Name, Name, Name),
+        is_gone: impl Fn(&Name) -> bool,
+    ) {
+        let all = self.state.backups_of(&at.0, Some(&at.1), Some(&at.2));
+        let gone = all.filter(|(key, record)| {
+            is_gone(&key.host) && *record.rehearsals != Rehearsals::default()
+        });
+        for (key, mut record) in
+            Vec::from_iter(gone.map(|(key, record)| (key.clone(), record.clone())))
+        {
+            record.rehearsals = Added::default();
+            if record == crate::BackupRecord::default() {
+                self.state.backups.remove(&key);
+            } else {
+                self.state.backups.put(key, record);
+            }
+        }
     }
 }
 

@@ -283,6 +283,18 @@ impl StateWriter<'_> {
         self.change_cluster(tenant, &cluster, |row| {
             row.spec.members.remove(host);
         });
+        self.forget_former_members(tenant, &cluster);
+    }
+
+    fn forget_former_members(&mut self, tenant: &Name, cluster: &Name) {
+        let Some(members) = self.state.cluster(tenant, cluster).map(|row| row.spec.members.clone())
+        else {
+            return;
+        };
+        for deployment in Vec::from_iter(self.state.deployments_on(tenant, cluster).cloned()) {
+            let at = (tenant.clone(), deployment, cluster.clone());
+            self.forget_rehearsals(&at, |host| !members.contains(host));
+        }
     }
 
     pub(super) fn cluster_applied(
@@ -301,6 +313,7 @@ impl StateWriter<'_> {
         };
         say_cluster(&mut row, self.context.time);
         self.state.put_cluster(at, Some(row));
+        self.forget_former_members(tenant, &written.name);
     }
 }
 

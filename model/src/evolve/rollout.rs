@@ -4,6 +4,7 @@ use super::{StateWriter, runs_otherwise};
 use crate::{
     Added, Deployment, DeploymentCluster, DeploymentState, EarlierSpec, HaltCause, Name, OnFailure,
     PartChange, Revision, Rollout, RolloutPhase, RolloutStep, State,
+    deployment::queue::first_wait,
     deployment::rollout::probation::failed_probations,
     deployment::rollout::{awaited, can_prove, crashing_jobs, flapping_jobs, is_proven},
     replay,
@@ -76,6 +77,7 @@ impl StateWriter<'_> {
                 unproven_renewal: Added::default(),
                 excused: Added::default(),
                 has_urgent_secrets: Added::default(),
+                resumes: Added::default(),
                 overtaken: overtaken.filter(|at| *at != stable).into(),
                 returns_data: before.rollout.as_ref().is_some_and(|last| *last.returns_data).into(),
                 replaces_newer: before
@@ -373,6 +375,7 @@ fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Roll
         rollout.excused.clear();
     }
     rollout.phase = RolloutPhase::Updating;
+    rollout.resumes.0 += u32::from(*row.spec.strategy.rehearse);
     // The operator has seen the failures that paused it.
     let seen = rollout.halt_cause() != HaltCause::Operator;
     (rollout.reason, rollout.halt) = Default::default();
@@ -390,11 +393,4 @@ fn resume(state: &State, (tenant, row): (&Name, &Deployment), rollout: &mut Roll
     });
     let change = PartChange::Release { runs, awaited: Some(false), clears_wave: false };
     failed.map(|(at, _)| (at.2.clone(), change.clone())).collect()
-}
-
-/// The wait of the queued cluster that is next; empty without one.
-fn first_wait(state: &State, tenant: &Name, deployment: &Name) -> String {
-    let parts = state.deployment_clusters_of(tenant, deployment);
-    let waits = parts.filter_map(|(_, part)| part.queued.as_deref());
-    waits.min().map(|wait| wait.text.clone()).unwrap_or_default()
 }

@@ -184,6 +184,7 @@ codes! {
     Replacement, "REPLACEMENT", FailedPrecondition, "see `muster get hosts`";
     Restoring, "RESTORING", FailedPrecondition, "wait, or run `muster volume restore` with --cancel";
     NoBackup, "NO_BACKUP", FailedPrecondition, "see `muster get backups` and `muster get backuppolicies`";
+    NoRehearsal, "NO_REHEARSAL", FailedPrecondition, "see `muster get rehearsals` and docs/rehearsals.md";
 }
 
 impl Code {

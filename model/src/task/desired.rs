@@ -356,7 +356,7 @@ fn servers(state: &State, job: &JobKey) -> Result<Vec<(String, u16)>, String> {
 }
 
 /// The application's workload with another program, and without ports and probes.
-fn migration_workload(application: &Workload, migration: &Migration) -> Workload {
+pub(crate) fn migration_workload(application: &Workload, migration: &Migration) -> Workload {
     let mut workload = application.clone();
     let process = &mut workload.process.0;
     // Only containers have these, and an executable's migration keeps its user.

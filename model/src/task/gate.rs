@@ -79,7 +79,7 @@ impl State {
 
     /// The text about a higher version whose migration has succeeded on the cluster, if the workload returns to a
     /// version that has run before. A new version may have a lower number, and needs its migrations.
-    pub(super) fn higher_migration(&self, key: &TaskKey, workload: &Workload) -> Option<String> {
+    pub(crate) fn higher_migration(&self, key: &TaskKey, workload: &Workload) -> Option<String> {
         let TaskPart::Migration { application: own, version, .. } = &key.part else { return None };
         let deployment = self.deployment(&key.tenant, key.owner.name())?;
         let spec = deployment.spec_at(workload.spec_revision).1;

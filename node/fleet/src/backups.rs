@@ -124,8 +124,9 @@ impl<'a> BackupJudge<'a> {
             ..Default::default()
         };
         let Some(target) = state.backup_target(tenant, key.clone()) else {
-            // Copies before updates are listed with their volumes.
-            let rest = BackupRecord { update: Default::default(), ..record.clone() };
+            // Copies before updates and rehearsals have their own lists.
+            let (update, rehearsals) = Default::default();
+            let rest = BackupRecord { update, rehearsals, ..record.clone() };
             return (rest != none).then_some(kept);
         };
         let verdict = self.verdict(&target);

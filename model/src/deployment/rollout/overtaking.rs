@@ -25,7 +25,8 @@ impl State {
         let Some(rollout) = row.rollout.as_deref() else { return row.workload_revision };
         let is_overtaken = self.overtaken_update(row, next) == Some(row.workload_revision)
             && !next.runs_like(&row.spec)
-            && !*row.spec.strategy.respect_maintenance;
+            && !*row.spec.strategy.respect_maintenance
+            && !*row.spec.strategy.rehearse;
         let awaits_only_hosts = || {
             let parts = self.deployment_clusters_of(tenant, &row.meta.name);
             let mut behind = parts
@@ -89,6 +90,7 @@ impl State {
         row.rollout
             .as_ref()
             .is_some_and(|rollout| rollout.overtaken.is_some() && rollout.has_failed())
+            && self.failed_rehearsal(tenant, row).is_none()
             && !parts.any(|(_, part)| has_update(row, part))
     }
 

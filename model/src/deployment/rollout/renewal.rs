@@ -6,7 +6,7 @@
 use super::RolloutPhase;
 use crate::{Deployment, Maintenance, Name, Revision, State, Timestamp};
 
-/// Whether the update of a deployment may wait for a person, a certificate, a maintenance window or the end of a freeze.
+/// Whether the update of a deployment may wait for a person, a certificate, a rehearsal, a window or the end of a freeze.
 pub(crate) fn update_waits(state: &State, tenant: &Name, row: &Deployment, now: Timestamp) -> bool {
     if state.is_before(18) || row.has_approval_ahead() {
         return row.has_approval_ahead();
@@ -29,6 +29,7 @@ pub(crate) fn update_waits(state: &State, tenant: &Name, row: &Deployment, now: 
     };
     !row.spec.runs_like(row.stable_spec())
         && (rollout.phase == RolloutPhase::Paused
+            || *row.spec.strategy.rehearse && row.rolled_back_revisions().is_none()
             || state.is_barred(tenant, Some(row), &row.spec)
             || !*rollout.now && waits_for_window())
 }

@@ -283,6 +283,7 @@ impl<'a> VisibleParts<'a> {
             overtaken: Default::default(),
             returns_data: Default::default(),
             has_urgent_secrets: whole.has_urgent_secrets,
+            resumes: whole.resumes,
         })
     }
 

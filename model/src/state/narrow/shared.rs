@@ -140,6 +140,7 @@ impl Narrowing<'_> {
             }
             ObjectSpec::BackupPolicy(policy) => {
                 policy.deployments.retain(|name, _| view.deployment(tenant, name).is_some());
+                policy.checks.retain(|name, _| view.deployment(tenant, name).is_some());
             }
             // `present` lists all cases of an alert, whatever the place of the silence.
             ObjectSpec::Silence(silence) if !silence.cases.is_empty() => {

@@ -215,7 +215,10 @@ fn volume(command: &VolumeCommand) -> Option<Entry> {
         VolumeCommand::Choose(key) => of_volume("volume.use", key),
         VolumeCommand::Backup(key, command) => {
             let action = match command {
-                model::BackupCommand::Report(_) => return None,
+                model::BackupCommand::Report(_) | model::BackupCommand::Rehearsed(_) => {
+                    return None;
+                }
+                model::BackupCommand::Rehearse(_) => "backup.rehearse",
                 model::BackupCommand::Run => "backup.run",
                 model::BackupCommand::Verify { .. } => "backup.verify",
                 model::BackupCommand::Forget => "backup.forget",

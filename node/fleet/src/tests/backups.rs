@@ -47,6 +47,8 @@ fn fleet(third: &str) -> Fleet {
         host_paths: Default::default(),
         login_per_cluster: Default::default(),
         shared_login: Default::default(),
+        rehearse: Default::default(),
+        checks: Default::default(),
     };
     let secret =
         Secret { values: [("password".to_owned(), Default::default())].into(), memory_only: false };

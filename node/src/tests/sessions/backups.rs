@@ -54,6 +54,8 @@ fn policy() -> ObjectSpec {
         host_paths: Default::default(),
         login_per_cluster: Default::default(),
         shared_login: Default::default(),
+        rehearse: Default::default(),
+        checks: Default::default(),
     })
 }
 

@@ -130,6 +130,8 @@ fn policy() -> Command {
         host_paths: Default::default(),
         login_per_cluster: Default::default(),
         shared_login: Default::default(),
+        rehearse: Default::default(),
+        checks: Default::default(),
     });
     Command::ApplyObject { tenant: tenant(), draft: draft(POLICY), spec: Box::new(spec) }
 }

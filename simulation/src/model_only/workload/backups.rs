@@ -53,6 +53,8 @@ fn found() -> Vec<Command> {
         host_paths: Default::default(),
         login_per_cluster: Default::default(),
         shared_login: Default::default(),
+        rehearse: Default::default(),
+        checks: Default::default(),
     };
     let policy = apply_object("nightly", ObjectSpec::BackupPolicy(policy));
     vec![secret(PASSWORD, BackupPolicy::PASSWORD_KEY, 0), policy]
