@@ -10,6 +10,7 @@ import { listObjects } from "../parts/objects.js";
 import { offer, perform, propose } from "../parts/plan.js";
 import { age, bytes, list, moment, muster, sentence } from "../text.js";
 import { deleteButton } from "./registry.js";
+import { rehearseRestore } from "./rehearsals.js";
 import { creating } from "./tasks.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -23,7 +24,7 @@ const PAGE = 50;
 const TONES = { ok: "ok", pending: "wait", failing: "fail", overdue: "fail", kept: "wait" };
 
 function add() {
-  const values = { name: "", deployments: "", repository: "", password: "", credentials: "", schedule: "", retention: "", rate: "" };
+  const values = { name: "", deployments: "", repository: "", password: "", credentials: "", schedule: "", rehearse: "", retention: "", rate: "" };
   propose({
     title: "Create a backup policy",
     label: "Create",
@@ -39,6 +40,7 @@ function add() {
         field("Secret with the password", values, "password", { required: true, note: "With the key password. Keep a copy outside muster." }),
         field("Secret with the login", values, "credentials", { note: `With NAME-\${cluster.name}, each cluster has its own.` }),
         field("Schedule", values, "schedule", { placeholder: "0 3 * * *", note: "As in cron, in UTC." }),
+        field("Rehearse a restore", values, "rehearse", { placeholder: "never", note: "As in cron, such as 0 4 * * 0." }),
         field("Upload rate", values, "rate", { placeholder: "no limit" }),
         field("Retention", values, "retention", { wide: true, placeholder: "last=3, daily=7, weekly=4, monthly=6" }),
       ),
@@ -70,6 +72,7 @@ function more({ deployment, cluster, host, newest, state: own }) {
     ["List and restore…", "Backups/History", () => location.assign(link(`backups/${deployment}/${cluster}`))],
     own !== "kept" && ["Back up now…", "Backups/Run", request("Back up", "Backups/Run", "The jobs may be paused for up to 30 seconds.")],
     Boolean(newest) && ["Verify…", "Backups/Verify", request("Verify", "Backups/Verify", "The host downloads the newest backup and checks its data.")],
+    Boolean(newest) && own !== "kept" && ["Rehearse restore…", "Backups/RehearseBackup", () => rehearseRestore({ deployment, cluster, host })],
   ]);
 }
 
@@ -140,7 +143,15 @@ const POLICIES = [
     ({ spec }) => spec.backup_policy.deployments.map((name) => h("p", null, h("a", { href: link("backups", { deployment: name }) }, name))),
     "roomy",
   ],
-  ["Schedule", ({ spec: { backup_policy: own } }) => [h("code", null, own.schedule || "0 3 * * *"), h("p.note", null, own.time_zone || "UTC")], "roomy"],
+  [
+    "Schedule",
+    ({ spec: { backup_policy: own } }) => [
+      h("code", null, own.schedule || "0 3 * * *"),
+      h("p.note", null, own.time_zone || "UTC"),
+      own.rehearse && h("p.note", null, "Rehearsed at ", h("code", null, own.rehearse)),
+    ],
+    "roomy",
+  ],
   ["Retention", ({ spec }) => spec.backup_policy.retention || "default", "text roomy"],
   ["Actions", ({ meta }) => deleteButton("backup policy", "Objects/Delete", meta, { words: ["delete", "backuppolicy", meta.name], needs: METHOD }), "right"],
 ];

@@ -21,7 +21,7 @@ import { hasSettings, limitsOf, onlyApplication, settingsChange, settingsOf } fr
 /** @typedef {{by: string, selector: string, clusters: string}} TargetsForm */
 /** @typedef {{clusters?: string, soak?: string}} WaveForm */
 /** @typedef {Record<"name" | "version" | "image" | "profile" | "reason" | "canary" | "onFailure", string>} TextFields */
-/** @typedef {TextFields & TargetsForm & SettingsForm & ChartForm & {parameters: Record<string, string>, variables: VariableForm[], secrets: SecretForm[], waves: WaveForm[]}} Values */
+/** @typedef {TextFields & TargetsForm & SettingsForm & ChartForm & {parameters: Record<string, string>, variables: VariableForm[], secrets: SecretForm[], waves: WaveForm[], rehearse: boolean}} Values */
 /** @typedef {{entry: v1.CatalogPackage | null, existing: v1.Deployment | null, values: Values}} Form The resources that it began with, and its values. */
 
 /** @param {v1.Value} value A literal, or a reference to a secret. A parameter cannot refer to a database. */
@@ -62,6 +62,7 @@ export function valuesOf({ entry, existing }, image = "") {
     clusters: targets.clusters?.join(", ") ?? "",
     waves: [],
     onFailure: "rollback",
+    rehearse: false,
   };
 }
 
@@ -200,7 +201,7 @@ export async function manifestOf(form, entry) {
     parameters: Object.fromEntries(parametersOf(form).map(({ key, text, secret }) => [key, secret ? { secret } : text])),
     overrides: { [entry.package.applications[0].name]: override },
     targets: await targetsOf(values),
-    strategy: { waves: await Promise.all(values.waves.map(wave)), onFailure: values.onFailure === "pause" ? "pause" : null },
+    strategy: { waves: await Promise.all(values.waves.map(wave)), onFailure: values.onFailure === "pause" ? "pause" : null, rehearse: values.rehearse || null },
   };
   return yaml({ apiVersion: "muster/v1", kind: "Deployment", metadata: { name: values.name, revision: 0 }, spec });
 }

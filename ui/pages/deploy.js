@@ -5,7 +5,7 @@ import { app, asked, definePage, link, resource, toast } from "../app.js";
 import { h } from "../dom.js";
 import { finishDraft } from "../drafts.js";
 import { action, head, mark, segments } from "../parts/basics.js";
-import { choicesOf, editor, field, section } from "../parts/fields.js";
+import { choicesOf, editor, field, section, tick } from "../parts/fields.js";
 import { tagOf } from "../parts/image.js";
 import { OWN } from "../parts/merge.js";
 import { listObjects } from "../parts/objects.js";
@@ -384,6 +384,7 @@ function waveFields({ entry, existing, values }) {
       "Without waves, one cluster goes first, and each later wave is larger.",
       editor("wave", values.waves, wave),
       field("After a failure", values, "onFailure", { choices: { rollback: "Roll back", pause: "Pause" } }),
+      tick("Rehearse each update on a copy of the data first", values, "rehearse"),
     )
   );
 }

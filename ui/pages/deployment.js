@@ -18,6 +18,7 @@ import { pin, pinsView } from "./deployment-pins.js";
 import { managedNotice } from "./git/managed.js";
 import { allowButton } from "./infrastructure.js";
 import { CELLS_MAX, sharedLabels } from "./overview.js";
+import { loadRehearsals, rehearsalsView } from "./rehearsals.js";
 import { siteValues } from "./site-values.js";
 
 /** @import * as v1 from "../v1.js" */
@@ -58,23 +59,30 @@ export function deployment(name) {
     crumbs: [["Deployments", "deployments"], [name]],
     async load() {
       const [tab, own] = [asked("tab"), { resource: resource(`deployments/${name}`) }];
-      const [found, report, row, part, targets] = await Promise.all([
+      const [found, report, row, part, targets, rehearsals] = await Promise.all([
         call("Deployments/Get", own),
         call("Fleet/GetRollout", own),
         loadRow("deployments", { deployment: name }),
         parts.load(tab),
         tab || !may("Tasks/ListTargets") ? null : migrations.load(),
+        tab ? null : loadRehearsals(name),
       ]);
       if (report.problems.length) reloadSoon();
-      return { found, report, row, tab, part, targets };
+      return { found, report, row, tab, part, targets, rehearsals };
     },
-    view({ found, report, row, tab, part, targets }) {
+    view({ found, report, row, tab, part, targets, rehearsals }) {
       const runs = migrations.runs(targets);
       if (runs) parts.log.show(null);
       if (tab || runs) for (const own of lastLines) own.show(null);
       const content = tab
         ? parts.view(tab, part)
-        : runs || [services(found, report), pinsView(found), rollout(found, report, parts.log, lastLines, targets?.list), usage.view()];
+        : runs || [
+            services(found, report),
+            pinsView(found),
+            rollout(found, report, parts.log, lastLines, targets?.list),
+            rehearsalsView(name, rehearsals),
+            usage.view(),
+          ];
       return [header(found, report, row), managed(found.meta), tabs(TABS), content];
     },
   });
@@ -229,6 +237,7 @@ function rollout(found, { progress, waves, problems, generations }, log, lastLin
             ["Downloads", downloads(found)],
             ["Progress deadline", found.spec.strategy.progress_deadline_ms && span(found.spec.strategy.progress_deadline_ms)],
             ["Copy before an update", found.spec.strategy.before_update],
+            ["Before an update", found.spec.strategy.rehearse && "Each cluster rehearses it."],
             ["After a failure", found.spec.strategy.on_failure === "pause" ? "The update pauses." : "The update is rolled back."],
             ["Requires", links(Object.values(found.requires))],
             ["Required by", links(found.required_by)],
