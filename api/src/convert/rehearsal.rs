@@ -5,15 +5,21 @@ use super::{
     job::{key_from_proto, key_to_proto, workload_from_proto, workload_to_proto},
     task::{schedule_from_proto, schedule_to_proto},
 };
-use crate::v1::{
-    self,
-    rehearsal_entry::{Kind, State},
+use crate::{
+    reason::bad_field,
+    v1::{
+        self,
+        rehearsal_entry::{Kind, State},
+    },
 };
 use model::{
     Name, RehearsalCheck, RehearsalKind, RehearsalOrder, RehearsalOutcome, RehearsalResult,
     RehearsedJob, RehearsedMigration, RehearsedVersion, Timestamp,
 };
 use std::collections::BTreeMap;
+
+/// It keeps the command with a result below 1 MiB.
+const RESULT_BYTES_MAX: usize = 512 << 10;
 
 /// The number of a kind in a message.
 pub fn kind_to_proto(kind: RehearsalKind) -> i32 {
@@ -161,11 +167,14 @@ pub fn report_to_proto(
 /// Reads the deployment, the cluster and the result of a report. An unknown verdict is inconclusive.
 ///
 /// # Errors
-/// `FIELD` at the first field that is missing or malformed.
+/// `FIELD` at the first field that is missing, malformed or too large.
 pub fn report_from_proto(
     report: v1::RehearsalReport,
 ) -> FieldResult<(Name, Name, RehearsalResult)> {
     let result = field::required("result", report.result)?;
+    if prost::Message::encoded_len(&result) > RESULT_BYTES_MAX {
+        return Err(bad_field("result", "the result is too long", "send at most 512 KiB"));
+    }
     let result = RehearsalResult {
         kind: kind_from_proto(result.kind)?,
         id: result.id,

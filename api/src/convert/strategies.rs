@@ -393,6 +393,63 @@ pub(super) fn order() -> impl Strategy<Value = Order> {
     )
 }
 
+pub(super) fn rehearsal() -> impl Strategy<Value = (model::RehearsalOrder, model::RehearsalResult)>
+{
+    use model::{RehearsalKind as Kind, RehearsalOutcome as Verdict};
+    let kind = select(vec![Kind::Restore, Kind::Update, Kind::Plan]);
+    let outcome = select(vec![Verdict::Passed, Verdict::Failed, Verdict::Inconclusive]);
+    (job_key(), scheduled(), any::<u64>(), kind, outcome).prop_map(
+        |(key, scheduled, id, kind, outcome)| {
+            let (name, workload) = (key.application.clone(), scheduled.workload);
+            let migration = model::RehearsedMigration {
+                name: name.clone(),
+                workload: workload.clone(),
+                timeout_ms: id / 2,
+            };
+            let subject = model::RehearsedVersion {
+                version: "2".to_owned(),
+                jobs: vec![model::RehearsedJob {
+                    key: key.clone(),
+                    workload,
+                    migrations: vec![migration],
+                }],
+                left_out: [(name.clone(), "reason".to_owned())].into(),
+            };
+            let [message, version, backup, output] = ["a", "b", "c", "d"].map(str::to_owned);
+            let (checked, left_out) = (vec!["e".to_owned()], subject.left_out.clone());
+            let result = model::RehearsalResult {
+                kind,
+                id,
+                outcome,
+                message,
+                version,
+                backup,
+                restore_ms: id / 3,
+                checked,
+                left_out,
+                output,
+            };
+            let weekly = crate::v1::Schedule { cron: "@weekly".to_owned(), ..Default::default() };
+            let weekly = crate::convert::task::schedule_from_proto(weekly).unwrap();
+            let order = model::RehearsalOrder {
+                deployment: key.deployment,
+                cluster: key.cluster,
+                kind,
+                id,
+                due: (kind == Kind::Restore).then_some((weekly, model::Timestamp(id / 5))),
+                subject,
+                earlier: Default::default(),
+                check: Some(model::RehearsalCheck {
+                    application: name,
+                    command: vec!["true".to_owned()],
+                }),
+                deadline_ms: id / 7,
+            };
+            (order, result)
+        },
+    )
+}
+
 fn scope() -> impl Strategy<Value = Scope> {
     prop_oneof![Just(Scope::Cluster), name().prop_map(Scope::Tenant)]
 }

@@ -87,6 +87,15 @@ proptest! {
     }
 
     #[test]
+    fn rehearsals_survive_their_messages(sent in any_of::rehearsal()) {
+        let (order, result) = sent;
+        let message = rehearsal::report_to_proto(&order.deployment, &order.cluster, &result);
+        let report = (order.deployment.clone(), order.cluster.clone(), result);
+        prop_assert_eq!(rehearsal::report_from_proto(message), Ok(report));
+        prop_assert_eq!(rehearsal::order_from_proto(rehearsal::order_to_proto(&order)), Ok(order));
+    }
+
+    #[test]
     fn profiles_survive_their_messages(profile in any_of::profile()) {
         let message = host::profile_to_proto(&profile);
         prop_assert_eq!(host::profile_from_proto(message), Ok(profile));

@@ -129,6 +129,14 @@ impl State {
                 found.extend(self.exposed_value(place, secret.clone(), key.to_owned()));
             }
         }
+        for job in self.rehearsal_orders(tenant, host).iter().flat_map(|order| &order.subject.jobs)
+        {
+            let all = job.migrations.iter().map(|step| &step.workload).chain([&job.workload]);
+            for (secret, key) in all.flat_map(|workload| named_secrets(workload.env.values())) {
+                let place = (tenant, &job.key.cluster);
+                found.extend(self.exposed_value(place, secret.clone(), key.to_owned()));
+            }
+        }
         for (_, sink) in self.log_sinks_of_host(tenant, host) {
             // Its login and each of its headers are credentials of their own.
             for key in self.login_keys_of(tenant, sink) {

@@ -3,8 +3,8 @@
 mod rows;
 
 use self::rows::{
-    copy_terms, data_report, is_queued, listed_addresses, members_of, prefetched, restore_step,
-    retired, routed_by, site_share, spec_of,
+    changes_rehearsals, copy_terms, data_report, is_queued, listed_addresses, members_of,
+    prefetched, restore_step, retired, routed_by, site_share, spec_of,
 };
 use super::{EndReason, Sessions};
 use consensus::{Ledger, WatchEvent};
@@ -85,7 +85,7 @@ impl Sessions {
                     }
                 }
                 Key::DeploymentCluster(tenant, _, cluster)
-                    if is_queued(&change.before) != is_queued(&change.after) =>
+                    if is_queued(&change.before) || is_queued(&change.after) =>
                 {
                     let members = |state: &model::State| {
                         Some(state.cluster(tenant, cluster)?.spec.members.clone())
@@ -113,6 +113,9 @@ impl Sessions {
                 Key::Deployment(tenant, name) => {
                     if prefetched(&change.before) != prefetched(&change.after) {
                         self.wake_later_waves(tenant, name);
+                    }
+                    if changes_rehearsals(change) {
+                        self.wake_queued(tenant, name);
                     }
                     if copy_terms(&change.before) != copy_terms(&change.after) {
                         self.wake_hosts_with_data(tenant, name);
@@ -210,6 +213,16 @@ impl Sessions {
             !row.fetches_ahead() || row.revision_on(part) != row.workload_revision
         });
         for cluster in later.filter_map(|((.., cluster), _)| state.cluster(tenant, cluster)) {
+            cluster.spec.members.iter().for_each(|host| self.wake(&(tenant.clone(), host.clone())));
+        }
+    }
+
+    /// Wakes the hosts of the clusters that may have to rehearse an update, or to end that.
+    fn wake_queued(&self, tenant: &Name, deployment: &Name) {
+        let state = self.context().ledger.read(model::State::clone);
+        let parts = state.deployment_clusters_of(tenant, deployment);
+        let queued = parts.filter(|(_, part)| part.queued.is_some());
+        for cluster in queued.filter_map(|((.., cluster), _)| state.cluster(tenant, cluster)) {
             cluster.spec.members.iter().for_each(|host| self.wake(&(tenant.clone(), host.clone())));
         }
     }

@@ -346,6 +346,7 @@ impl Session {
                 self.backups.add(*report);
                 self.propose_next();
             }
+            agent_message::Message::RehearsalReport(own) => return self.on_rehearsal(own).await,
             agent_message::Message::RunReport(report) => {
                 self.run_report = Some(report);
                 self.propose_next();

@@ -1,6 +1,6 @@
 //! The facts of rows on whose changes sessions wake.
 
-use model::{Name, Row};
+use model::{Name, RolloutPhase, Row, RowChange};
 use std::collections::BTreeSet;
 
 /// A host's report since a restore, and whether it is given up.
@@ -31,7 +31,7 @@ pub(super) fn site_share(row: &Option<Row>) -> Option<&Name> {
     host.site.as_ref().filter(|_| host.state == model::HostState::Onboarded)
 }
 
-/// Whether an update waits for a window, so that its hosts download its images.
+/// Whether an update waits for a window or a rehearsal, so that its hosts download its images.
 pub(super) fn is_queued(row: &Option<Row>) -> bool {
     matches!(row, Some(Row::DeploymentCluster(part)) if part.queued.is_some())
 }
@@ -43,11 +43,29 @@ pub(super) fn prefetched(row: &Option<Row>) -> Option<(model::Revision, u32)> {
     Some((row.workload_revision, wave))
 }
 
-/// The parts of the terms for copies before updates that can change without a job.
-pub(super) fn copy_terms(row: &Option<Row>) -> Option<(model::BeforeUpdate, bool, bool)> {
+/// Whether a change of a deployment may begin, replace or end the rehearsals of its queued clusters.
+pub(super) fn changes_rehearsals(change: &RowChange) -> bool {
+    let [before, after] = [&change.before, &change.after].map(|row| {
+        let Some(Row::Deployment(row)) = row else { return None };
+        let rollout = row.rollout.as_ref().filter(|_| *row.spec.strategy.rehearse)?;
+        let is_halted = matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held);
+        Some((
+            row.meta.generation,
+            row.workload_revision,
+            is_halted,
+            *rollout.resumes,
+            *rollout.now,
+        ))
+    });
+    before != after
+}
+
+/// The parts of the terms for copies before updates and for drills that can change without a job.
+pub(super) fn copy_terms(row: &Option<Row>) -> Option<(model::BeforeUpdate, bool, bool, u64)> {
     let Some(Row::Deployment(row)) = row else { return None };
     let strategy = &row.spec.strategy;
-    Some((*strategy.before_update, *strategy.restore_data, row.rollout.is_none()))
+    let deadline = strategy.progress_deadline();
+    Some((*strategy.before_update, *strategy.restore_data, row.rollout.is_none(), deadline))
 }
 
 pub(super) fn routed_by(row: &Option<Row>) -> Option<&Name> {

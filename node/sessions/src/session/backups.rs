@@ -1,37 +1,61 @@
-//! Tells the agent its backup orders, and proposes its reports about them.
+//! Tells the agent its orders for backups and rehearsals, and proposes its reports about them.
 
-use super::propose::persist;
+use super::{AgentGone, Session, propose::persist};
 use crate::Sessions;
 use api::{
-    convert::backup::{order_to_proto, report_from_proto},
+    convert::{
+        backup::{order_to_proto, report_from_proto},
+        rehearsal,
+    },
     v1,
 };
 use model::{
-    BackupCommand, BackupKey, BackupOrder, BackupReport, Caller, Command, Name, Reply,
-    VolumeCommand, limits::HOST_VOLUMES_MAX,
+    BackupCommand, BackupKey, BackupOrder, BackupReport, Caller, Command, Name, RehearsalKind,
+    RehearsalOrder, RehearsalResult, Reply, State, VolumeCommand, limits::HOST_VOLUMES_MAX,
 };
 use node_core::rows::HostKey;
 use std::collections::BTreeMap;
 
+/// The orders of a host for backups and for rehearsals.
+pub(super) type BackupWork = (Vec<BackupOrder>, Vec<RehearsalOrder>);
+
 /// The backups of a session.
 #[derive(Default)]
 pub(super) struct SessionBackups {
-    sent: Vec<BackupOrder>,
+    sent: BackupWork,
     /// The newest reports that are not proposed yet, by deployment and cluster.
     reports: BTreeMap<(Name, Name), BackupReport>,
+    /// The results that the state lacks, and whether each is to be proposed. The agent sends a result only once, so one
+    /// stays while its order is away, such as during a pause.
+    results: BTreeMap<(BackupKey, RehearsalKind), (RehearsalResult, bool)>,
 }
 
 impl SessionBackups {
-    /// The message with these orders, unless the agent has them.
+    /// The messages with these orders, unless the agent has them.
     pub(super) fn news(
         &mut self,
-        orders: Vec<BackupOrder>,
+        orders: BackupWork,
         full: bool,
-    ) -> Option<v1::BackupOrders> {
-        let has_news = if full { !orders.is_empty() } else { orders != self.sent };
-        self.sent = orders;
-        has_news
-            .then(|| v1::BackupOrders { orders: self.sent.iter().map(order_to_proto).collect() })
+    ) -> (Option<v1::BackupOrders>, Option<v1::RehearsalOrders>) {
+        let before = std::mem::replace(&mut self.sent, orders);
+        let known = if full { BackupWork::default() } else { before };
+        let (backups, rehearsals) = (self.sent.0.iter(), self.sent.1.iter());
+        let (backups, rehearsals) =
+            (backups.map(order_to_proto), rehearsals.map(rehearsal::order_to_proto));
+        (
+            (known.0 != self.sent.0).then(|| v1::BackupOrders { orders: backups.collect() }),
+            (known.1 != self.sent.1).then(|| v1::RehearsalOrders { orders: rehearsals.collect() }),
+        )
+    }
+
+    /// Forgets the results that are stored, and returns whether an order waits for another one.
+    pub(super) fn compare_results(&mut self, state: &State) -> bool {
+        self.results.retain(|(key, kind), (result, is_due)| {
+            *is_due = state.rehearsal_order(key, *kind).is_some_and(|order| order.id == result.id);
+            let stored = state.backups.get(key).and_then(|row| row.rehearsals.results.get(kind));
+            stored.is_none_or(|(stored, _)| stored.id != result.id)
+        });
+        self.results.values().any(|(_, is_due)| *is_due)
     }
 
     pub(super) fn add(&mut self, report: v1::BackupReport) {
@@ -44,10 +68,34 @@ impl SessionBackups {
 
     /// The command for the next report.
     pub(super) fn take(&mut self, (tenant, host): &HostKey) -> Option<Command> {
+        if let Some(((key, _), (result, is_due))) =
+            self.results.iter_mut().find(|(_, (_, is_due))| *is_due)
+        {
+            *is_due = false;
+            let result = BackupCommand::Rehearsed(Box::new(result.clone()));
+            return Some(Command::Volume(Box::new(VolumeCommand::Backup(key.clone(), result))));
+        }
         let ((deployment, cluster), report) = self.reports.pop_first()?;
         let key = BackupKey { tenant: tenant.clone(), deployment, cluster, host: host.clone() };
         let report = BackupCommand::Report(Box::new(report));
         Some(Command::Volume(Box::new(VolumeCommand::Backup(key, report))))
+    }
+}
+
+impl Session {
+    /// Proposes a result. If it answers an outdated order, the agent gets the present one.
+    pub(super) async fn on_rehearsal(
+        &mut self,
+        report: v1::RehearsalReport,
+    ) -> Result<(), AgentGone> {
+        if let Ok((deployment, cluster, result)) = rehearsal::report_from_proto(report)
+            && self.backups.results.len() < HOST_VOLUMES_MAX
+        {
+            let (tenant, host) = self.host.clone();
+            let key = BackupKey { tenant, deployment, cluster, host };
+            self.backups.results.insert((key, result.kind), (result, false));
+        }
+        Box::pin(self.send_orders(false)).await
     }
 }
 

@@ -44,7 +44,7 @@ struct DueOrders {
     whole: v1::Orders,
     orders: Vec<Order>,
     tasks: Vec<std::sync::Arc<model::TaskOrder>>,
-    backups: Vec<model::BackupOrder>,
+    backups: super::backups::BackupWork,
     secrets: BTreeMap<Name, secrets::Named>,
     machine: v1::MachineOrders,
     config: Option<Box<SealedConfig>>,
@@ -55,7 +55,9 @@ struct DueOrders {
 impl Session {
     /// Sends all orders (`full`), or only those that changed since the last message.
     pub(super) async fn send_orders(&mut self, full: bool) -> Result<(), AgentGone> {
-        if self.sessions.context().ledger.read(|state| self.volumes.compare_claims(state)) {
+        let ledger = &self.sessions.context().ledger;
+        let has_results = ledger.read(|state| self.backups.compare_results(state));
+        if ledger.read(|state| self.volumes.compare_claims(state)) || has_results {
             self.propose_next();
         }
         let (tenant, host) = &self.host;
@@ -109,9 +111,13 @@ impl Session {
                 moves::orders(state, &self.host),
             )
         };
-        let mut secrets = secrets::named_by(state, &self.host, &orders, &tasks);
+        let rehearses = state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= 18);
+        let rehearsals =
+            if rehearses && !is_held { state.rehearsal_orders(tenant, host) } else { Vec::new() };
+        let others = secrets::other_workloads(&tasks, &rehearsals);
+        let mut secrets = secrets::named_by(state, &self.host, &orders, &others);
         secrets::add_of_backups(state, tenant, &backups, &mut secrets);
-        let used = secrets::used_by(state, &self.host, (&orders, &tasks), &backups);
+        let used = secrets::used_by(state, &self.host, (&orders, &others), &backups);
         // The change of any configuration may end the wait.
         self.objects.set(used.filter(|_| !is_held));
         let unreported = state.awaited_on(tenant, state.cluster_of(tenant, host));
@@ -145,6 +151,7 @@ impl Session {
             machine.network_key = self.network_key(state).into();
         }
         let config = SealedConfig::read(state, &self.host).map(Box::new);
+        let backups = (backups, rehearsals);
         DueOrders { whole, orders, tasks, backups, secrets, machine, config, marks, kept }
     }
 
@@ -174,7 +181,7 @@ impl Session {
             self.with_open_config(due);
         let full = whole.full;
         (self.sinks_sent, self.kept_sent) = (marks, kept);
-        let backups = self.backups.news(backups, full);
+        let (backups, rehearsals) = self.backups.news(backups, full);
         let fork = (full || self.routing.is_due()).then(|| ledger.read(State::clone));
         let tables = &self.sessions.inner.route_tables;
         let update = fork.map(|state| self.routing.update(tables, (&state, &self.host), full));
@@ -200,6 +207,7 @@ impl Session {
             && routing_changes.is_none()
             && whole.log_sinks.is_none()
             && backups.is_none()
+            && rehearsals.is_none()
             && changed.is_empty()
             && removed.is_empty()
             && (&whole.restores, &whole.moves) == (&self.restores.sent, &self.moves.sent)
@@ -223,6 +231,7 @@ impl Session {
             routing,
             routing_changes,
             backups,
+            rehearsals,
             ..whole
         };
         self.send(control_message::Message::Orders(orders)).await

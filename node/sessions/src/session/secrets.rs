@@ -1,11 +1,11 @@
-//! Sends the agent the secrets that its host's jobs, log sinks and backups name.
+//! Sends the agent the secrets that its host's jobs, rehearsals, log sinks and backups name.
 
 use super::{AgentGone, Session};
 use crate::object_use::UsedObjects;
 use api::v1::{self, control_message};
 use model::{
     BackupOrder, BackupPolicy, DatabaseConnection, DatabaseField, Digest, Name, ObjectKind, Order,
-    Revision, SealedValue, State, TaskOrder, named_secrets,
+    RehearsalOrder, Revision, SealedValue, State, TaskOrder, Workload, named_secrets,
 };
 use node_core::rows::HostKey;
 use std::{collections::BTreeMap, sync::Arc};
@@ -37,18 +37,38 @@ impl SecretSource {
 /// Digests of the values. They differ when a secret changed.
 pub(super) type SecretDigests = (BTreeMap<Entry, Digest>, bool);
 
+/// A workload that a host runs, with its cluster.
+type OnCluster<'a> = (&'a Name, &'a Arc<Workload>);
+
+/// The workloads of tasks and rehearsals.
+pub(super) fn other_workloads<'a>(
+    tasks: &'a [Arc<TaskOrder>],
+    rehearsals: &'a [RehearsalOrder],
+) -> Vec<OnCluster<'a>> {
+    let mut all = Vec::from_iter(tasks.iter().map(|task| (&task.job.cluster, &task.workload)));
+    for order in rehearsals {
+        for job in order.subject.jobs.iter().chain(&order.earlier.jobs) {
+            let migrations = job.migrations.iter().map(|migration| &migration.workload);
+            all.extend(
+                migrations.chain([&job.workload]).map(|workload| (&order.cluster, workload)),
+            );
+        }
+    }
+    all
+}
+
 /// The secrets that the orders name, as far as they exist.
 pub(super) fn named_by(
     state: &State,
     (tenant, host): &HostKey,
     orders: &[Order],
-    tasks: &[Arc<TaskOrder>],
+    others: &[OnCluster<'_>],
 ) -> BTreeMap<Name, Named> {
     let jobs = orders
         .iter()
         .filter(|order| order.scheduled.active || order.rules.standby)
         .map(|order| (&order.key.cluster, &order.scheduled.workload));
-    let active = jobs.chain(tasks.iter().map(|task| (&task.job.cluster, &task.workload)));
+    let active = jobs.chain(others.iter().copied());
     let mut found: BTreeMap<Name, Named> = BTreeMap::new();
     for (cluster, workload) in active {
         for (name, key) in named_secrets(workload.env.values()) {
@@ -124,12 +144,12 @@ pub(super) fn add_of_backups(
 pub(super) fn used_by(
     state: &State,
     (tenant, host): &HostKey,
-    (orders, tasks): (&[Order], &[Arc<TaskOrder>]),
+    (orders, others): (&[Order], &[OnCluster<'_>]),
     backups: &[BackupOrder],
 ) -> UsedObjects {
     let mut used = Vec::new();
     let jobs = orders.iter().map(|order| &order.scheduled.workload);
-    for workload in jobs.chain(tasks.iter().map(|task| &task.workload)) {
+    for workload in jobs.chain(others.iter().map(|(_, workload)| *workload)) {
         for (name, key) in named_secrets(workload.env.values()) {
             // Such a key names the login of a database, which may follow from other secrets.
             if key.contains('/') {

@@ -32,6 +32,9 @@ async fn news(session: &mut RawSession) -> Vec<String> {
                 let orders = sent.orders.iter().filter(|order| !order.repository.is_empty());
                 all.push(format!("{} orders, {runs} to run", orders.count()));
             }
+            control_message::Message::Orders(v1::Orders { rehearsals: Some(sent), .. }) => {
+                all.push(format!("{} rehearsals", sent.orders.len()));
+            }
             _ => {}
         }
     }
@@ -114,4 +117,46 @@ async fn host_with_data_gets_only_its_own_password_and_repeated_failures_stay_ou
     let delete = Command::DeleteObject { tenant, kind, name: name("nightly") };
     fixture.decide(Caller::Operator(name("ann")), delete).await;
     assert_eq!(news(&mut session).await, ["0 orders, 0 to run"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rehearsal_gets_its_secrets_and_a_result_waits_for_its_order() {
+    let (fixture, mut session) =
+        super::log_sinks::connected_with(Component::BACKUP, Component::RESTIC).await;
+    let job = fixture.deploy().await;
+    set_secret(&fixture, "login", &[("new", "n"), ("step", "s"), ("other", "x")]).await;
+    news(&mut session).await;
+    let naming = |key: &str| {
+        let mut workload = model::Workload::clone(&fixture.job(&job).unwrap().workload);
+        let (key, file, path) = (key.to_owned(), false.into(), Default::default());
+        let value = model::Value::SecretRef { name: name("login"), key, file, path };
+        workload.env.insert("PASSWORD".to_owned(), value);
+        std::sync::Arc::new(workload)
+    };
+    let step =
+        model::RehearsedMigration { name: name("up"), workload: naming("step"), timeout_ms: 1 };
+    let planned =
+        model::RehearsedJob { key: job.clone(), workload: naming("new"), migrations: vec![step] };
+    let plan = Box::new(model::RehearsedVersion { jobs: vec![planned], ..Default::default() });
+    let (tenant, deployment, cluster) = (name("acme"), name("shop"), name("north"));
+    let key = BackupKey { tenant, deployment, cluster, host: name("edge") };
+    let request = VolumeCommand::Backup(key.clone(), BackupCommand::Rehearse(Some(plan)));
+    let request = Command::Volume(Box::new(request));
+    fixture.asks(request.clone()).await;
+    assert_eq!(news(&mut session).await, ["new=n", "step=s", "1 rehearsals"]);
+
+    // The id of an order is the revision of its request.
+    let id = fixture.context.ledger.read(|state| state.globals.revision.0) + 1;
+    let (kind, outcome) = (v1::rehearsal_entry::Kind::Plan, v1::rehearsal_entry::State::Passed);
+    let (kind, outcome) = (kind.into(), outcome.into());
+    let result = Some(v1::RehearsalResult { kind, id, outcome, ..Default::default() });
+    let report = v1::RehearsalReport { deployment: "shop".into(), cluster: "north".into(), result };
+    session.say(agent_message::Message::RehearsalReport(report)).await;
+    assert!(news(&mut session).await.is_empty(), "it does not answer the present order");
+    fixture.asks(request).await;
+    let stored = |state: &model::State| {
+        state.backups.get(&key)?.rehearsals.results.values().next().map(|(result, _)| result.id)
+    };
+    until("it is stored", 1_000, || fixture.context.ledger.read(stored) == Some(id)).await;
+    assert_eq!(news(&mut session).await.last().unwrap(), "0 rehearsals");
 }
