@@ -13,7 +13,7 @@ use model::{
 use std::fmt::Write as _;
 
 /// `backup policy acme/nightly for=shop,till [to=/mnt/nas] [password=key] [login=s3] [rate=1MB] [dump=shop:db]`, or
-/// `backup run|verify|forget|report acme/h1 shop/north`.
+/// `backup run|verify|forget|report|drill|plan|rehearsed acme/h1 shop/north`.
 pub(crate) fn command(
     world: &ScriptRunner,
     words: &mut ScriptWords,
@@ -34,12 +34,40 @@ pub(crate) fn command(
             (operator(), BackupCommand::Verify { id: words.take("backup").unwrap_or_default() })
         }
         "forget" => (operator(), BackupCommand::Forget),
+        "drill" => (operator(), BackupCommand::Rehearse(None)),
+        "plan" => (
+            operator(),
+            BackupCommand::Rehearse(Some(Box::new(world.state.rehearsed_version(&key)))),
+        ),
+        "rehearsed" => (Caller::Agent { tenant, host }, rehearsed(&world.state, &key, words)?),
         _ => (
             Caller::Agent { tenant, host },
             BackupCommand::Report(Box::new(report(world, &key, words)?)),
         ),
     };
     Ok((caller, Command::Volume(Box::new(VolumeCommand::Backup(key, command)))))
+}
+
+/// `Update Failed` answers the present order of that kind, and with `late` another one.
+fn rehearsed(
+    state: &State,
+    key: &BackupKey,
+    words: &mut ScriptWords,
+) -> ParseResult<BackupCommand> {
+    let kind = serde_json::from_value(words.next()?.into())?;
+    let id = state.rehearsal_order(key, kind).map_or(0, |order| order.id);
+    Ok(BackupCommand::Rehearsed(Box::new(model::RehearsalResult {
+        kind,
+        outcome: serde_json::from_value(words.next()?.into())?,
+        id: id ^ u64::from(words.flag("late")),
+        message: "the rows are not unique".to_owned(),
+        version: String::new(),
+        backup: String::new(),
+        restore_ms: 0,
+        checked: Vec::new(),
+        left_out: Default::default(),
+        output: String::new(),
+    })))
 }
 
 fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
@@ -62,16 +90,18 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
     });
     let (time_zone, overlap, catch_up_ms, suspended, site_time) = Default::default();
     let logins = words.take("logins");
+    let cron = "@daily".to_owned();
+    let schedule = Schedule { cron, time_zone, overlap, catch_up_ms, suspended, site_time };
+    let mut checks = std::collections::BTreeMap::new();
+    if let Some((name, application)) = words.take("check").unwrap_or_default().split_once(':') {
+        let (application, command) = (parse::name(application)?, vec!["count".to_owned()]);
+        checks.insert(parse::name(name)?, model::RehearsalCheck { application, command });
+    }
     Ok(BackupPolicy {
         deployments: deployments.collect::<ParseResult<_>>()?,
-        schedule: Schedule {
-            cron: "@daily".to_owned(),
-            time_zone,
-            overlap,
-            catch_up_ms,
-            suspended,
-            site_time,
-        },
+        rehearse: words.take("drills").map(|cron| Schedule { cron, ..schedule.clone() }).into(),
+        checks: checks.into(),
+        schedule,
         repository: words.take("to").unwrap_or_else(|| "rest:https://nas/acme".to_owned()),
         password: parse::name(&words.take("password").unwrap_or_else(|| "key".to_owned()))?,
         credentials: words.take("login").map(|name| parse::name(&name)).transpose()?,
@@ -82,8 +112,6 @@ fn policy(words: &mut ScriptWords) -> ParseResult<BackupPolicy> {
         host_paths: model::HostPathChoices { saved, omitted }.into(),
         login_per_cluster: (logins.as_deref() == Some("each")).into(),
         shared_login: (logins.as_deref() == Some("shared")).into(),
-        rehearse: Default::default(),
-        checks: Default::default(),
     })
 }
 
@@ -227,6 +255,18 @@ pub(crate) fn show(state: &State, words: &mut ScriptWords) -> ParseResult<String
             (" after a theft", !order.retired.is_empty()),
         ];
         writeln!(out, "{}", String::from_iter(flags.iter().filter(|own| own.1).map(|own| own.0)))?;
+    }
+    for order in state.rehearsal_orders(&tenant, &host) {
+        let model::RehearsedVersion { version, jobs, left_out } = order.subject;
+        let (due, check) = (order.due.map(|due| due.0.cron), order.check.map(|own| own.command));
+        writeln!(out, "rehearse {:?} of {version}, due {due:?}, check {check:?}", order.kind)?;
+        for model::RehearsedJob { key, workload, migrations } in jobs {
+            let (count, env) = (migrations.len(), serde_json::to_string(&workload.env)?);
+            writeln!(out, "  {key} after {count} migrations, with {env}")?;
+        }
+        for (application, reason) in left_out {
+            writeln!(out, "  without {application}: {reason}")?;
+        }
     }
     for (key, record) in state.backups_of(&tenant, None, None).filter(|(key, _)| key.host == host) {
         writeln!(out, "record {key}: {record}")?;

@@ -507,6 +507,7 @@ fn strategy(words: &mut ScriptWords) -> ParseResult<Strategy> {
     strategy.progress_deadline_ms.0 = words.take("deadline").map(parse::duration_ms).transpose()?;
     strategy.respect_maintenance.0 = words.flag("in-window");
     strategy.ignore_windows.0 = words.flag("ignore-windows");
+    strategy.rehearse.0 = words.flag("rehearse");
     if let Some(word) = words.take("before-update") {
         strategy.before_update.0 = serde_json::from_value(word.into())?;
     }

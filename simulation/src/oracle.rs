@@ -22,7 +22,7 @@
 //! | `capacity` | no host gets more than its capacity | each entry |
 //! | `placement` | a new placement breaks no hard constraint | each entry |
 //! | `rollout` | an update takes down no more partitions than its strategy allows | each entry |
-//! | `waves` | an update goes to more clusters only while those that have it run, and by default in growing waves and in windows | each entry |
+//! | `waves` | an update goes to more clusters only while those that have it run, by default in growing waves and in windows, and never without a rehearsal that it asks for | each entry |
 //! | `first_wave` | a change that breaks every job it reaches never reaches more than the first wave | each start, in runs with such a change |
 //! | `fallback` | a group that was healthy on a host runs completely again after bad updates, power cuts and lost links; a successor never overlaps | each start and after each bound, in runs with bad updates |
 //! | `certified` | nothing uncertified reaches production, and a revoked version is flagged | each entry |

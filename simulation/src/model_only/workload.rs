@@ -23,6 +23,7 @@ mod people;
 mod pins;
 mod providers;
 mod regions;
+mod rehearsals;
 mod releases;
 mod restarts;
 mod restores;

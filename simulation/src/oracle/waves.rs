@@ -2,8 +2,9 @@
 
 use super::OracleResult;
 use model::{
-    ApplyResult, Contact, Deployment, DeploymentCluster, DeploymentSpec, Event, JobKey, Key,
-    Maintenance, Name, Phase, Revision, RolloutStep, Row, State,
+    ApplyResult, BackupKey, Contact, Deployment, DeploymentCluster, DeploymentSpec, Event, JobKey,
+    Key, Maintenance, Name, Phase, RehearsalKind, RehearsalOutcome, Revision, RolloutStep, Row,
+    State,
 };
 
 /// Checks each wave that an entry began or queued, by the jobs of the clusters that had the update before.
@@ -26,6 +27,7 @@ pub(super) fn begin_over_healthy_ones(state: &State, applied: &ApplyResult) -> O
         };
         if matches!(**step, RolloutStep::Begin { .. }) {
             begins_in_window(state, applied, tenant, deployment, &clusters)?;
+            begins_rehearsed(state, applied, tenant, deployment, &clusters)?;
         }
         // A wave that waits for a window was checked when it was queued.
         let was_queued = |cluster: &Name| {
@@ -114,6 +116,42 @@ fn begins_in_window(
             && hosts.all(is_closed)
         {
             return Err(format!("{deployment} is updated on {cluster} outside its window"));
+        }
+    }
+    Ok(())
+}
+
+/// A new version that asks for rehearsals reaches no running cluster before each host with its jobs has passed one.
+fn begins_rehearsed(
+    state: &State,
+    applied: &ApplyResult,
+    tenant: &Name,
+    deployment: &Name,
+    wave: &[&Name],
+) -> OracleResult {
+    let Some(row) = state.deployment(tenant, deployment) else { return Ok(()) };
+    let mut notes = row.revisions.iter().map(|past| &past.note.0).chain([&row.note.0]);
+    let may_return = row.spec.runs_like(row.stable_spec())
+        || notes.any(|note| note.takes_back.is_some() || *note.is_automatic_rollback);
+    for cluster in wave.iter().copied().filter(|_| *row.spec.strategy.rehearse && !may_return) {
+        let part = part_before(state, applied, tenant, row, cluster);
+        let is_update = part.is_some_and(|part| gets_version(row, &part))
+            && !row.spec.is_stopped_on(cluster)
+            && !has_lost_order(state, applied, tenant, row, cluster);
+        let here = state.cluster(tenant, cluster).filter(|_| is_update);
+        for host in here.into_iter().flat_map(|here| here.spec.members.iter().cloned()) {
+            let (tenant, deployment) = (tenant.clone(), deployment.clone());
+            let key = BackupKey { tenant, deployment, cluster: cluster.clone(), host };
+            let last = state
+                .backups
+                .get(&key)
+                .and_then(|record| record.rehearsals.results.get(&RehearsalKind::Update));
+            let has_passed = last.is_some_and(|(result, _)| {
+                result.outcome == RehearsalOutcome::Passed && result.version == row.spec.version
+            });
+            if !has_passed && !state.rehearsed_version(&key).jobs.is_empty() {
+                return Err(format!("{key} is updated without a rehearsal"));
+            }
         }
     }
     Ok(())

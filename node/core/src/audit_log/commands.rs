@@ -7,10 +7,10 @@ mod catalog;
 use super::entry::{Entry, Verdict};
 use catalog::catalog;
 use model::{
-    Command, CommitInfo, DeploymentSpec, Draft, ExecRecord, ForwardTarget, InfrastructureCommand,
-    JobKey, Name, ObjectKind, ObjectSpec, PeopleBinding, PortForward, REASON_ANNOTATION,
-    ReleaseCommand, Repository, Role, Scope, SourceCommand, SourceStep, TaskCommand, TaskOwner,
-    VolumeCommand, VolumeKey,
+    BackupCommand, BackupKey, Command, CommitInfo, DeploymentSpec, Draft, ExecRecord,
+    ForwardTarget, InfrastructureCommand, JobKey, Name, ObjectKind, ObjectSpec, PeopleBinding,
+    PortForward, REASON_ANNOTATION, ReleaseCommand, Repository, Role, Scope, SourceCommand,
+    SourceStep, TaskCommand, TaskOwner, VolumeCommand, VolumeKey,
 };
 use std::{fmt::Display, iter::once};
 
@@ -215,16 +215,13 @@ fn volume(command: &VolumeCommand) -> Option<Entry> {
         VolumeCommand::Choose(key) => of_volume("volume.use", key),
         VolumeCommand::Backup(key, command) => {
             let action = match command {
-                model::BackupCommand::Report(_) | model::BackupCommand::Rehearsed(_) => {
-                    return None;
-                }
-                model::BackupCommand::Rehearse(_) => "backup.rehearse",
-                model::BackupCommand::Run => "backup.run",
-                model::BackupCommand::Verify { .. } => "backup.verify",
-                model::BackupCommand::Forget => "backup.forget",
+                BackupCommand::Report(_) | BackupCommand::Rehearsed(_) => return None,
+                BackupCommand::Rehearse(_) => "backup.rehearse",
+                BackupCommand::Run => "backup.run",
+                BackupCommand::Verify { .. } => "backup.verify",
+                BackupCommand::Forget => "backup.forget",
             };
-            let entry = of(action, (&key.tenant, "deployments"), &key.deployment);
-            entry.with("cluster", &key.cluster).with("host", &key.host)
+            of_set(action, key)
         }
         VolumeCommand::Imported(key) | VolumeCommand::ImportedArchive(key, _) => {
             of_volume("volume.import.finish", key)
@@ -241,13 +238,13 @@ fn volume(command: &VolumeCommand) -> Option<Entry> {
     })
 }
 
+fn of_set(action: &str, key: &BackupKey) -> Entry {
+    let entry = of(action, (&key.tenant, "deployments"), &key.deployment);
+    entry.with("cluster", &key.cluster).with("host", &key.host)
+}
+
 fn restore(command: &model::RestoreCommand) -> Option<Entry> {
-    use model::{BackupKey, RestoreCommand, RestoreProgress};
-    let of_set = |action, key: &BackupKey| {
-        of(action, (&key.tenant, "deployments"), &key.deployment)
-            .with("cluster", &key.cluster)
-            .with("host", &key.host)
-    };
+    use model::{RestoreCommand, RestoreProgress};
     Some(match command {
         RestoreCommand::ReplaceHost(request) => {
             of("host.replace", (&request.tenant, "hosts"), &request.host)

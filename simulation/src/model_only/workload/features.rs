@@ -48,6 +48,7 @@ const LATER_FEATURES: &[(Feature, u64)] = &[
     (super::site_services::FEATURE, 1),
     (super::host_configs::FEATURE, 3),
     (super::claims::FEATURE, 4),
+    (super::rehearsals::FEATURE, 1),
 ];
 
 /// The random stream that chooses the seeds.

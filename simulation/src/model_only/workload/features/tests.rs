@@ -200,6 +200,13 @@ const SIGNS: &[Sign] = &[
     ("claims", "one is lost", |_, state| {
         state.volumes.iter().any(|(_, copy)| copy.claim.is_some() && copy.is_lost())
     }),
+    ("rehearsals", "an update passes one", |_, state| {
+        let mut all = state.backups.iter().flat_map(|(_, record)| &record.rehearsals.results);
+        all.any(|(kind, (result, _))| {
+            (*kind, result.outcome)
+                == (model::RehearsalKind::Update, model::RehearsalOutcome::Passed)
+        })
+    }),
     ("stopAfter", "a wait ends", |command, _| matches!(command, Command::EndStopWait(_))),
     ("restores", "a `stop` job waits for a host that has not reported", |_, state| {
         let mut waits = state.hosts.iter().filter_map(|(at, _)| state.next_stop_wait(&at.0, &at.1));
