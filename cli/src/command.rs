@@ -39,6 +39,7 @@ mod programs;
 mod provider;
 mod prune;
 mod registry;
+mod rehearsal;
 mod release;
 mod retry;
 mod role;
@@ -206,7 +207,7 @@ pub enum Verb {
     /// List, export, import and delete volumes
     #[command(subcommand)]
     Volume(volume::Verb),
-    /// List, make and verify backups of volumes
+    /// List, make, verify and rehearse backups of volumes
     #[command(subcommand)]
     Backup(volume_backup::Verb),
     /// Manage products, subscriptions and the policy for production

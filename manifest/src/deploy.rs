@@ -261,6 +261,7 @@ fn change_strategy(spec: &mut v1::DeploymentSpec, request: &v1::DeployRequest) {
     let reset = request.unset.iter().any(|field| field == "max-unavailable").then_some(1);
     strategy.max_unavailable =
         reset.or(request.max_unavailable).unwrap_or(strategy.max_unavailable);
+    strategy.rehearse = request.rehearses_updates.or(strategy.rehearse).filter(|is_on| *is_on);
 }
 
 /// The package with the position of the application that a request names.

@@ -112,6 +112,8 @@ pub fn progress_to_proto(
         verdict: None,
         data_warning: None,
         has_copy: None,
+        rehearsing: None,
+        rehearsal_failed: None,
         probation: None,
         leaving: progress.leaving.first().map(|(cluster, host)| {
             format!("a job has yet to stop on host {host} of cluster {cluster}")

@@ -29,7 +29,7 @@ use std::{
 };
 
 /// Flags of `muster apply`.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[command(after_help = "Examples:\n  \
     muster apply -f shop.yaml --wait\n  \
     muster apply -f ./site --dry-run\n  \
@@ -61,7 +61,7 @@ pub struct Arguments {
 }
 
 pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), Failure> {
-    let Some(request) = request_for(session, &arguments.file).await? else {
+    let Some(request) = request_for(session, &arguments.file, session.dry_run).await? else {
         if session.printer.is_structured() {
             return session.printer.document(&session.client.json(&v1::ApplyResponse::default())?);
         }
@@ -100,10 +100,11 @@ pub(super) async fn texts(
     session.client.json(&response)
 }
 
-/// The one request for all paths; `None` if they have only empty lists of `muster get -o yaml`.
+/// The one request for all paths; `None` if they have only empty lists of `muster get -o yaml`. A `preview` uploads nothing.
 async fn request_for(
     session: &Session,
     paths: &[PathBuf],
+    preview: bool,
 ) -> Result<Option<v1::ApplyManifestsRequest>, Failure> {
     let tenant = async || session.client.tenant().await;
     let read = sources::read(paths);
@@ -117,8 +118,10 @@ async fn request_for(
         Sources::Foreign(files) => (files, Vec::new()),
         Sources::Manifests { files, packed, exports } => {
             let files = ManifestFiles::new(&joined(paths), files, tenant).await?;
-            let request = Box::pin(request_with(session, files, &packed)).await?;
-            return Box::pin(import::push_exports(session, request, &exports)).await.map(Some);
+            let request = Box::pin(request_with(session, files, &packed, preview)).await?;
+            return Box::pin(import::push_exports(session, request, &exports, preview))
+                .await
+                .map(Some);
         }
     };
     let (tenant, data) = (session.client.tenant().await?, data.into());
@@ -130,7 +133,7 @@ pub(super) async fn request_of(
     session: &Session,
     files: ManifestFiles,
 ) -> Result<v1::ApplyManifestsRequest, Failure> {
-    request_with(session, files, &BTreeSet::new()).await
+    request_with(session, files, &BTreeSet::new(), session.dry_run).await
 }
 
 /// [`request_of`], where the `packed` files come from archives. Their paths name nothing on this machine.
@@ -138,8 +141,9 @@ async fn request_with(
     session: &Session,
     files: ManifestFiles,
     packed: &BTreeSet<String>,
+    preview: bool,
 ) -> Result<v1::ApplyManifestsRequest, Failure> {
-    let (images, mut unreadable) = prepare_images(session, &files, packed).await?;
+    let (images, mut unreadable) = prepare_images(session, &files, packed, preview).await?;
     let mut icons = BTreeMap::new();
     for (document, position) in files.documents.iter().zip(0..) {
         let icon = document.icon_path().filter(|_| !packed.contains(document.file()));
@@ -182,6 +186,7 @@ async fn prepare_images(
     session: &Session,
     files: &ManifestFiles,
     packed: &BTreeSet<String>,
+    preview: bool,
 ) -> Result<(Vec<v1::ManifestImage>, manifest::Errors), Failure> {
     let drafts = files
         .documents
@@ -189,7 +194,7 @@ async fn prepare_images(
         .map(|document| document.draft(session.client.schema(), &files.tenant));
     let drafts: Vec<_> = drafts.collect();
     // The control node will reject the request with all its errors, so nothing is stored for it.
-    let preview = session.dry_run || drafts.iter().any(Result::is_err);
+    let preview = preview || drafts.iter().any(Result::is_err);
     let (mut images, mut errors) = (Vec::new(), Vec::new());
     for ((draft, source), document) in drafts.into_iter().zip(&files.documents).zip(0..) {
         let draft = draft.ok().filter(|_| !packed.contains(source.file()));

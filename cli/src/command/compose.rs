@@ -59,9 +59,9 @@ pub(super) async fn deploy(
     let contents = RefCell::new(contents);
     let sent = session.guarded_change(async |validate_only, confirmed| {
         let request = super::deploy::guarded(session, &request, confirmed);
-        if !validate_only && !contents.borrow().is_empty() {
+        if (!validate_only || request.rehearse) && !contents.borrow().is_empty() {
             // A project that is rejected uploads nothing.
-            send(session, &request, true).await?;
+            send(session, &v1::DeployRequest { rehearse: false, ..request.clone() }, true).await?;
             for content in contents.take() {
                 image::push_content(session, &request.tenant, content).await?;
             }
@@ -108,13 +108,14 @@ async fn send(
     request: &v1::DeployRequest,
     validate_only: bool,
 ) -> Result<v1::ApplyResponse, Failure> {
+    let fetches = !validate_only || request.rehearse;
     loop {
         // A pull may take longer than a request id is valid, and until its end the log has seen none.
         let request =
             v1::DeployRequest { validate_only, request_id: request_id()?, ..request.clone() };
         match session.client.call_as(CallKind::Idempotent, rpc::deployments::Deploy, request).await
         {
-            Err(failure) if failure.reason == IMAGE_FETCHING && !validate_only => {
+            Err(failure) if failure.reason == IMAGE_FETCHING && fetches => {
                 session.printer.say(&failure.message);
             }
             Err(failure) if failure.field == "targets" => return Err(failure.at("cluster")),

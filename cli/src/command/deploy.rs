@@ -9,15 +9,16 @@ mod images;
 mod parameters;
 mod project;
 mod settings;
+mod source;
 
 pub(super) use settings::volume;
+pub(super) use source::image_of;
 
 use crate::{
     client::request_id,
-    command::{Session, apply, compose, image, wait::Awaited},
+    command::{Session, apply, compose, rehearsal, wait::Awaited},
     failure::Failure,
     parse,
-    resource_kind::ResourceKind,
 };
 use api::{
     rpc,
@@ -119,6 +120,9 @@ pub struct Arguments {
     /// Number of replicas that an update may stop at once [default: 1]
     #[arg(long, value_name = "NUMBER", value_parser = parse::whole)]
     max_unavailable: Option<u32>,
+    /// Let each site start this update and later ones on a copy of its data first; with --dry-run, do only that
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    rehearse: Option<bool>,
     /// Deploy each newly certified version of the product: certified or none
     #[arg(long, value_name = "VERSIONS", value_parser = manifest::follow)]
     follow: Option<bool>,
@@ -165,6 +169,11 @@ impl Arguments {
         has_version && !Path::new(&self.what).exists()
     }
 
+    /// Whether the sites are to rehearse a plan.
+    fn rehearses_plan(&self, session: &Session) -> bool {
+        session.dry_run && self.rehearse == Some(true)
+    }
+
     /// The options that every source takes.
     fn common_request(&self) -> v1::DeployRequest {
         use v1::targets::Targets;
@@ -179,6 +188,7 @@ impl Arguments {
             name: name.strip_prefix("deployment/").unwrap_or(name).to_owned(),
             targets: targets.map(|targets| v1::Targets { targets: Some(targets) }),
             max_unavailable: self.max_unavailable,
+            rehearses_updates: self.rehearse,
             unset: self.unset.clone(),
             at_revision: self.at_revision,
             reason: self.reason.clone().unwrap_or_default(),
@@ -276,8 +286,9 @@ pub(super) async fn run(session: &Session, mut arguments: Arguments) -> Result<E
         Failure::from_status(&api::status::rejected(&rejection)).at(flag)
     })?;
     request.tenant = session.client.tenant().await?;
+    request.rehearse = arguments.rehearses_plan(session);
     if request.source.is_none() {
-        let source = source_of(session, &request, &arguments);
+        let source = source::source_of(session, &request, &arguments);
         request.source = Some(match source.await {
             Ok(source) => source,
             Err(failure) => return Err(with_suggestion(session, &arguments, failure).await),
@@ -329,6 +340,10 @@ async fn finish(
     mut response: v1::ApplyResponse,
     arguments: &Arguments,
 ) -> Result<ExitCode, Failure> {
+    if arguments.rehearses_plan(session) {
+        Box::pin(rehearsal::of_plan(session, response, arguments.wait)).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let outcome = take_outcome(&mut response);
     let is_canary = arguments.canary.is_some();
     if let Some(span) = arguments.wait.filter(|_| !session.dry_run) {
@@ -351,50 +366,4 @@ async fn send(
 ) -> Result<v1::ApplyResponse, Failure> {
     let request = v1::DeployRequest { validate_only, request_id: request_id()?, ..request.clone() };
     session.client.computed_change(rpc::deployments::Deploy, request).await
-}
-
-/// The image for a digest, a name or a path. It is pushed or fetched, except in a dry run.
-async fn source_of(
-    session: &Session,
-    request: &v1::DeployRequest,
-    arguments: &Arguments,
-) -> Result<Source, Failure> {
-    let Arguments { what, chart, name, .. } = arguments;
-    let is_remote = is_name(what) || chart.has_repository();
-    let reference = if is_remote { chart.reference(what)? } else { what.clone() };
-    // The node first checks whether a bare name with these flags is that of a package.
-    let may_be_package = (request.profile.is_some() || !request.parameters.is_empty())
-        && !reference.contains([':', '/', '@']);
-    if is_remote && (session.dry_run || may_be_package) {
-        return Ok(Source::Image(reference));
-    }
-    let image = match image_of(session, &request.tenant, &reference, name.as_deref()).await {
-        found if images::by_digest(&reference, &found) => return Ok(Source::Image(what.clone())),
-        found => found?,
-    };
-    if reference == *what {
-        chart.check_version(what, &image)?;
-    }
-    Ok(Source::Descriptor(image))
-}
-
-fn is_name(what: &str) -> bool {
-    image::is_name(what) && !Path::new(what).exists() && !what.ends_with(".zip")
-}
-
-/// The stored image for a digest, a name or a path. A dry run only describes the image at a path.
-pub(super) async fn image_of(
-    session: &Session,
-    tenant: &str,
-    what: &str,
-    name: Option<&str>,
-) -> Result<v1::Image, Failure> {
-    if what.starts_with("sha256:") {
-        let resource = ResourceKind::Image.resource(tenant, what)?;
-        session.client.read(&ResourceKind::Image.get(&session.client, &resource).await?)
-    } else if is_name(what) {
-        image::resolve(session, tenant, what).await
-    } else {
-        image::local(session, tenant, Path::new(what), name, session.dry_run).await
-    }
 }

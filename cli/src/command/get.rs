@@ -10,7 +10,7 @@ mod related;
 pub(super) use describe::{Arguments as DescribeArguments, details, run as describe};
 
 use crate::{
-    command::{Session, image, volume, volume_backup, watch},
+    command::{Session, image, rehearsal, volume, volume_backup, watch},
     failure::Failure,
     moment::{self, Past},
     resource_kind::{ListFilter, ReadConsistency, ResourceKind, kind_named},
@@ -29,6 +29,7 @@ use std::str::FromStr;
     muster get deployment shop -o yaml --export\n  \
     muster get volumes\n  \
     muster get backups\n  \
+    muster get rehearsals shop\n  \
     muster get alerts\n  \
     muster get jobs -w\n  \
     muster get events --since 1h\n  \
@@ -80,6 +81,7 @@ enum Subject {
     Endpoints,
     Volumes,
     Backups,
+    Rehearsals,
     Resources(ResourceKind),
 }
 
@@ -93,6 +95,7 @@ impl FromStr for Subject {
             Some("endpoint") => Ok(Self::Endpoints),
             Some("migration") => Ok(Self::Migrations),
             Some("backup") => Ok(Self::Backups),
+            Some("rehearsal") => Ok(Self::Rehearsals),
             Some("volume") => Ok(Self::Volumes),
             _ => word.parse().map(Self::Resources),
         }
@@ -187,17 +190,19 @@ pub(super) async fn run(session: &Session, arguments: Arguments) -> Result<(), F
             let jobs = rows(session, ResourceKind::Job, filter).await?;
             return endpoints::print(session, &jobs).await;
         }
-        (Subject::Volumes | Subject::Backups, name) => {
+        (Subject::Volumes | Subject::Backups | Subject::Rehearsals, name) => {
             if arguments.watch || arguments.since.is_some() || !selector.is_empty() {
-                let message = "volumes and backups have no labels, and cannot be watched".into();
+                let message = "this kind has no labels, and cannot be watched".into();
                 return Err(Failure::usage(message, "use --deployment, --cluster or --host"));
             }
             let filter =
                 ListFilter { consistency, deployment, cluster, host, ..ListFilter::default() };
-            if matches!(kind, Subject::Backups) {
-                return volume_backup::print(session, filter, name.as_deref()).await;
-            }
-            return volume::print(session, filter, name.as_deref()).await;
+            let name = name.as_deref();
+            return match kind {
+                Subject::Backups => volume_backup::print(session, filter, name).await,
+                Subject::Rehearsals => rehearsal::get(session, filter, name).await,
+                _ => volume::print(session, filter, name).await,
+            };
         }
         (Subject::Alerts, key) => return super::alert::list(session, key.as_deref()).await,
         (Subject::Migrations, name) => {

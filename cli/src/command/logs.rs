@@ -12,7 +12,7 @@ mod selection;
 mod source;
 
 use crate::{
-    command::{Session, pods::PodFlags, task},
+    command::{Session, pods::PodFlags, rehearsal, task},
     failure::Failure,
     moment::Past,
     resource_kind::ResourceKind,
@@ -31,6 +31,7 @@ pub(super) use selection::{JobCopy, JobSelection};
     muster logs shop --since 2h --until 1h   a time range\n  \
     muster logs shop/north/web/3 --stderr    one job\n  \
     muster logs shop --previous              why its jobs failed, also after a rollback\n  \
+    muster logs shop --rehearsal             why a rehearsal failed\n  \
     muster logs store/north --pod db-0       a pod of a chart; -p for its run before a crash\n  \
     muster logs task/nightly-dump            the last result of each target\n  \
     muster logs shop --migrations")]
@@ -45,6 +46,10 @@ pub struct Arguments {
     /// with --pod, the container's output before its last restart
     #[arg(short, long, conflicts_with_all = ["follow", "migrations"])]
     previous: bool,
+    /// Show the output of the rehearsals that have failed
+    #[arg(long, conflicts_with_all = ["follow", "previous", "migrations", "pod", "target", "run", "tail",
+        "since", "until", "grep", "stderr", "stdout", "timestamps"])]
+    rehearsal: bool,
     /// Show only this many of the newest lines
     #[arg(long, value_name = "LINES")]
     tail: Option<u32>,
@@ -133,7 +138,11 @@ pub(super) async fn run(session: &Session, arguments: &Arguments) -> Result<(), 
         )
         .at("target"));
     }
-    let selection = JobSelection::parse(tenant, &name, arguments.host.clone())?;
+    let selection = JobSelection::parse(tenant.clone(), &name, arguments.host.clone())?;
+    if arguments.rehearsal {
+        return Box::pin(rehearsal::logs(session, &selection.name(), arguments.host.clone())).await;
+    }
+    Box::pin(rehearsal::point_to_logs(session, &tenant, &selection.name())).await;
     let search = Search::of(arguments, crate::client::now_ms())?;
     if arguments.pod.pod.is_some() {
         let jobs = selection.jobs(session).await?;
@@ -156,7 +165,7 @@ async fn task_owner(
     tenant: &str,
 ) -> Result<Option<String>, Failure> {
     let (first, kind) = match arguments.name.split_once('/') {
-        _ if arguments.pod.pod.is_some() => return Ok(None),
+        _ if arguments.pod.pod.is_some() || arguments.rehearsal => return Ok(None),
         _ if arguments.migrations => {
             return ResourceKind::Deployment.resource(tenant, &arguments.name).map(Some);
         }

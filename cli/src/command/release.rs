@@ -259,7 +259,7 @@ async fn store_package(
     let resource = ResourceKind::Package.resource(tenant, &format!("{product}@{version}"))?;
     let mut draft = v1::PackageDraft { resource, ..Default::default() };
     for image in images {
-        let image = deploy::image_of(session, tenant, image, None).await?;
+        let image = deploy::image_of(session, tenant, image, None, session.dry_run).await?;
         draft.applications.extend(image.application);
     }
     apply::send(session, v1::document::Draft::Package(draft)).await.map(drop)

@@ -89,6 +89,13 @@ pub enum Verb {
         #[arg(long, value_name = "ID")]
         backup: Option<String>,
     },
+    /// Start a deployment on its newest backup, in a closed network beside the live jobs
+    #[command(after_help = "Examples:\n  \
+        muster backup rehearse shop/north\n  \
+        muster backup rehearse shop --no-wait\n\
+        \n\
+        No live job or volume is changed. See docs/rehearsals.md.")]
+    Rehearse(request::Arguments),
     /// Send the later backups of a cluster to a new repository, with another password
     #[command(after_help = "Examples:\n  \
         muster backup retire north\n\
@@ -156,6 +163,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Verify { arguments, backup } => {
             request::run(session, arguments, Some(backup.unwrap_or_default())).await
         }
+        Verb::Rehearse(arguments) => request::rehearse(session, arguments).await,
         Verb::Forget { name, host } => {
             let request = request_for(session, &name, host).await?;
             need_consent(session, &format!("muster will no longer know the backups of {name}"))?;

@@ -4,9 +4,10 @@ use super::{ResourceKind, kinds};
 use manifest::suggest;
 
 /// The words of the kinds that have no manifest and a listing of their own, singular first.
-pub const LISTED_KINDS: [&[&str]; 7] = [
+pub const LISTED_KINDS: [&[&str]; 8] = [
     &["volume", "volumes", "vol"],
     &["backup", "backups"],
+    &["rehearsal", "rehearsals"],
     &["release", "releases"],
     &["migration", "migrations"],
     &["event", "events", "ev"],

@@ -20,6 +20,7 @@ pub(super) async fn push_exports(
     session: &Session,
     mut request: v1::ApplyManifestsRequest,
     exports: &[(Export, Vec<IndexEntry>)],
+    preview: bool,
 ) -> Result<v1::ApplyManifestsRequest, Failure> {
     if exports.is_empty() {
         return Ok(request);
@@ -28,7 +29,7 @@ pub(super) async fn push_exports(
     let entries: Vec<_> = exports.iter().flat_map(|(_, entries)| entries).collect();
     let mut described = request.clone();
     described.images.extend(descriptors(session, &request, &entries)?);
-    if session.dry_run {
+    if preview {
         return Ok(described);
     }
     let trial = v1::ApplyManifestsRequest { validate_only: true, ..described };

@@ -4,12 +4,12 @@ use crate::{
     command::{
         Session,
         compose::{self, SharedFlags, is_project},
-        source,
+        rehearsal, source,
     },
     failure::Failure,
 };
 use api::v1;
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 /// Flags of `muster plan`.
 #[derive(Debug, clap::Args)]
@@ -17,10 +17,11 @@ use std::path::PathBuf;
     muster plan -f shop.yaml\n  \
     muster apply -f shop.yaml --at-revision 1234      apply what `plan` showed\n  \
     muster plan compose.yaml --cluster north\n  \
+    muster plan compose.yaml --rehearse               also start it on a copy of each site's data\n  \
     muster plan --source stores -o markdown           the plan of this checkout as a commit\n\
     \n\
     Shows the changed fields, the clusters, and the jobs that start, stop, restart or move.\n\
-    Nothing is changed.")]
+    Nothing is changed, but --rehearse uploads images and shipped files.")]
 pub struct Arguments {
     /// Compose file, or folder with one
     #[arg(value_name = "PROJECT", required_unless_present_any = ["file", "source"])]
@@ -29,7 +30,7 @@ pub struct Arguments {
     #[arg(short, long, value_name = "FILE")]
     file: Vec<PathBuf>,
     /// Plan a commit of this Git source; -f names the folder that stands for the source's [default: its path in this checkout]
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["what", "reason", "now"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["what", "reason", "now", "rehearse"])]
     source: Option<String>,
     /// Reason for the change, for `muster rollout history`
     #[arg(long, value_name = "TEXT")]
@@ -37,6 +38,12 @@ pub struct Arguments {
     /// Ignore maintenance windows and freezes
     #[arg(long)]
     now: bool,
+    /// Start the planned version on a copy of each site's data, and list the sites at which it fails
+    #[arg(long)]
+    rehearse: bool,
+    /// Wait at most this long for the rehearsals [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = crate::parse::span, requires = "rehearse", require_equals = true)]
+    wait: Option<Duration>,
     #[command(flatten, next_help_heading = "Compose files")]
     flags: SharedFlags,
     /// Number of replicas that an update may stop at once [default: 1]
@@ -57,8 +64,8 @@ pub(in crate::command) async fn run(
     session: &Session,
     arguments: Arguments,
 ) -> Result<(), Failure> {
-    let Arguments { mut what, file: mut files, source, reason, now, flags, max_unavailable, unset } =
-        arguments;
+    let Arguments { mut what, file: mut files, source, reason, flags, unset, .. } = arguments;
+    let Arguments { now, max_unavailable, rehearse, wait, .. } = arguments;
     let has_flags =
         flags != SharedFlags::default() || max_unavailable.is_some() || !unset.is_empty();
     if let Some(name) = source {
@@ -81,13 +88,10 @@ pub(in crate::command) async fn run(
                     Failure::usage(message, "omit them, and change the manifests").at("file")
                 );
             }
-            let arguments = super::Arguments {
-                file: files,
-                at_revision: 0,
-                reason,
-                now,
-                wait: crate::command::wait::WaitFlag::default(),
-            };
+            let arguments = super::Arguments { file: files, reason, now, ..Default::default() };
+            if rehearse {
+                return Box::pin(rehearse_manifests(session, arguments, wait)).await;
+            }
             return super::run(session, &arguments).await;
         }
         if files.len() == 1 && first.is_dir() {
@@ -103,12 +107,24 @@ pub(in crate::command) async fn run(
         .at("file"));
     }
     let (project, request) = flags.split(what, files);
-    let request = v1::DeployRequest {
-        reason: reason.unwrap_or_default(),
-        now,
-        max_unavailable,
-        unset,
-        ..request
-    };
+    let reason = reason.unwrap_or_default();
+    let request = v1::DeployRequest { reason, now, max_unavailable, unset, rehearse, ..request };
+    if rehearse {
+        let response = Box::pin(compose::deploy(session, &project, request)).await?;
+        return Box::pin(rehearsal::of_plan(session, response, wait)).await;
+    }
     Box::pin(compose::plan(session, &project, request)).await
+}
+
+async fn rehearse_manifests(
+    session: &Session,
+    super::Arguments { file, reason, now, .. }: super::Arguments,
+    wait: Option<Duration>,
+) -> Result<(), Failure> {
+    let empty = || Failure::usage("the list is empty".to_owned(), "name a deployment's manifest");
+    let request = Box::pin(super::request_for(session, &file, false)).await?.ok_or_else(empty)?;
+    let reason = reason.unwrap_or_default();
+    let request = v1::ApplyManifestsRequest { reason, now, rehearse: true, ..request };
+    let response = Box::pin(super::send_manifests(session, request)).await?;
+    Box::pin(rehearsal::of_plan(session, response, wait)).await
 }

@@ -25,7 +25,9 @@ pub(in crate::command) async fn send_manifests(
         };
         loop {
             match call(session, &request, is_slow).await {
-                Err(failure) if failure.reason == IMAGE_FETCHING && !validate_only => {
+                Err(failure)
+                    if failure.reason == IMAGE_FETCHING && (!validate_only || request.rehearse) =>
+                {
                     session.printer.say(&failure.message)
                 }
                 answer => return answer,

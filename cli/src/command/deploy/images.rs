@@ -150,10 +150,13 @@ async fn planned(
     };
     let mut planned = None;
     if may_be_chart {
-        planned =
-            super::send(session, &v1::DeployRequest { chart_only: true, ..request.clone() }, true)
-                .await?
-                .chart;
+        planned = super::send(
+            session,
+            &v1::DeployRequest { chart_only: true, rehearse: false, ..request.clone() },
+            true,
+        )
+        .await?
+        .chart;
     }
     if is_asked && planned.is_none() {
         let message = "--with-images needs a chart or Kubernetes resources";

@@ -23,6 +23,7 @@ const ALLOWED: &[&str] = &[
     "profile",
     "volume",
     "max-unavailable",
+    "rehearse",
     "unset",
     "at-revision",
     "reason",
@@ -70,7 +71,10 @@ pub(super) async fn run(
     arguments: &Arguments,
     project: &Selection,
 ) -> Result<ExitCode, Failure> {
-    let mut response = match compose::deploy(session, project, arguments.common_request()).await {
+    let rehearse = arguments.rehearses_plan(session);
+    let request = v1::DeployRequest { rehearse, ..arguments.common_request() };
+    let mut response = match compose::deploy(session, project, request).await {
+        Ok(response) if rehearse => return finish(session, response, arguments).await,
         Ok(response) => response,
         Err(failure) if failure.reason == "UNKNOWN_CLUSTER" => {
             return Err(super::with_suggestion(session, arguments, failure).await);

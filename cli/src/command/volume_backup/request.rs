@@ -2,7 +2,7 @@
 
 use super::{list, request_for};
 use crate::{
-    command::{Session, wait::Poll},
+    command::{Session, rehearsal, wait::Poll},
     failure::{Failure, exit},
     parse,
     render::{bytes, visible},
@@ -16,7 +16,7 @@ use api::{
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 
-/// Flags of `muster backup run` and `muster backup verify`.
+/// Flags of `muster backup run`, `verify` and `rehearse`.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// DEPLOYMENT, or DEPLOYMENT/CLUSTER
@@ -27,7 +27,7 @@ pub struct Arguments {
     /// Wait at most this long for the result
     #[arg(long, value_name = "DURATION", value_parser = parse::span, default_value = "1h", num_args = 0..=1, default_missing_value = "1h", require_equals = true)]
     wait: Duration,
-    /// Only store the request; `muster get backups` shows the result
+    /// Only store the request; `muster get backups` or `muster get rehearsals` shows the result
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
 }
@@ -157,6 +157,15 @@ pub(super) async fn run(
             return print(session, &resource, &answers);
         }
     }
+}
+
+pub(super) async fn rehearse(session: &Session, arguments: Arguments) -> Result<(), Failure> {
+    let Arguments { name, host, wait, no_wait } = arguments;
+    let request = request_for(session, &name, host).await?;
+    let (resource, method) = (request.resource.clone(), rpc::backups::RehearseBackup);
+    let requested = session.client.call_as(CallKind::NotIdempotent, method, request).await?;
+    let span = (!no_wait).then_some(wait);
+    Box::pin(rehearsal::of_drill(session, &resource, requested.rehearsals, span)).await
 }
 
 pub(super) async fn forget(session: &Session, request: v1::BackupsRequest) -> Result<(), Failure> {

@@ -35,8 +35,7 @@ impl ProgressBar {
         let state = deployment["state"].as_str().unwrap_or_default();
         let text = deployment["status"]["text"].as_str().unwrap_or_default();
         let downloads = downloads(deployment);
-        let leaving = deployment["progress"]["leaving"].as_str();
-        let text = render::plain(downloads.as_deref().or(leaving).unwrap_or(text));
+        let text = render::plain(downloads.as_deref().or(awaited(deployment)).unwrap_or(text));
         self.0.set_message(format!("{state} {}", render::visible(&text)));
     }
 
@@ -46,7 +45,7 @@ impl ProgressBar {
         // A host that was lost during its download is waited for.
         let has_waited = self.1.is_some() || self.0.elapsed() >= DOWNLOADS_INTERVAL;
         let away = || absent(deployment).filter(|_| has_waited);
-        let leaving = || deployment["progress"]["leaving"].as_str().map(str::to_owned);
+        let leaving = || awaited(deployment).map(str::to_owned);
         if let Some(text) = downloads(deployment).or_else(leaving).or_else(away).filter(|_| is_due)
         {
             session.printer.say(&text);
@@ -57,6 +56,11 @@ impl ProgressBar {
     pub(in crate::command) fn end(&self) {
         self.0.finish_and_clear();
     }
+}
+
+/// The job that has to leave, or the rehearsal that has to pass.
+fn awaited(deployment: &Value) -> Option<&str> {
+    ["leaving", "rehearsing"].into_iter().find_map(|field| deployment["progress"][field].as_str())
 }
 
 impl Drop for ProgressBar {

@@ -221,16 +221,7 @@ impl Awaited {
             (VerdictState::NeedsPerson, Reason::Pinned) => {
                 failed(text, format!("run `muster rollout unpin {name} --cluster NAME`"))
             }
-            (VerdictState::NeedsPerson, Reason::Paused) => {
-                let has_copy = found["progress"]["has_copy"] == true;
-                let flag = if has_copy {
-                    ", adding --with-data only if it has changed the data"
-                } else {
-                    ""
-                };
-                let undo = format!("or undo it with `muster rollback {name}`{flag}");
-                open(text, format!("continue with `muster rollout resume {name}`, {undo}"))
-            }
+            (VerdictState::NeedsPerson, Reason::Paused) => open(text, ways_on(name, found)),
             (VerdictState::NeedsPerson, Reason::Leaving) => {
                 let remedy = "correct that, and run `muster drain` for the old host";
                 Failure::of(exit::FAILED, "MOVE_FAILED", text, remedy)
@@ -245,6 +236,21 @@ impl Awaited {
         }
         failure
     }
+}
+
+/// The remedy for a paused update.
+fn ways_on(name: &str, found: &Value) -> String {
+    let has = |field: &str| found["progress"][field] == true;
+    let flag =
+        if has("has_copy") { ", adding --with-data only if it has changed the data" } else { "" };
+    let first = if has("rehearsal_failed") {
+        format!("see the reason with `muster logs {name} --rehearsal`, then rehearse again")
+    } else {
+        "continue".to_owned()
+    };
+    format!(
+        "{first} with `muster rollout resume {name}`, or undo it with `muster rollback {name}`{flag}"
+    )
 }
 
 /// The failure of a wait whose time is over.
