@@ -29,6 +29,7 @@ mod manifests;
 pub(crate) mod offered_passwords;
 mod passwords;
 pub(crate) mod people;
+pub(crate) mod rehearsals;
 pub(crate) mod required;
 mod restart;
 pub(crate) mod rollback;
@@ -80,6 +81,8 @@ pub(crate) struct ChangeApplier {
 #[derive(Clone, Default)]
 struct Options {
     validate_only: bool,
+    /// With `validate_only`: the sites are asked to rehearse the change.
+    rehearse: bool,
     request_id: Option<RequestId>,
     at_revision: u64,
     /// The reason for the changes of deployments.
@@ -99,6 +102,11 @@ struct Options {
 }
 
 impl Options {
+    /// Whether images and contents are only described. A rehearsal needs them stored.
+    fn is_preview(&self) -> bool {
+        self.validate_only && !self.rehearse
+    }
+
     fn check_consent(&self, reports: &[v1::DeployReport]) -> Result<(), Status> {
         if self.is_limited {
             model::Deployer::check_not_urgent(self.now).map_err(grpc_status::rejected)?;
@@ -187,7 +195,7 @@ impl ChangeApplier {
         plan: Arc<impl Plan>,
     ) -> Result<v1::ApplyResponse, Status> {
         let options = Arc::new(options);
-        let mut attempt = 0;
+        let (mut attempt, mut sites) = (0, None);
         loop {
             self.context.linearize(call.deadline).await?;
             let state = self.context.ledger.read(State::clone);
@@ -204,15 +212,15 @@ impl ChangeApplier {
                         trial.is_limited = own.is_limited;
                         plan.build(changes.schema()?, &mut trial)?;
                         trial.add_canary(own.canary.as_ref())?;
-                        let finished = trial.finish(
-                            own.at_revision,
-                            own.validate_only,
-                            (&own.reason, own.now),
-                        );
-                        Ok::<_, Status>((finished, began.elapsed()))
+                        trial.warnings.extend(rehearsals::warnings(&trial, own.rehearse));
+                        let sites = own.rehearse.then(|| rehearsals::sites(&trial));
+                        let notes = (own.reason.as_str(), own.now);
+                        let finished = trial.finish(own.at_revision, own.validate_only, notes);
+                        Ok::<_, Status>((finished, sites, began.elapsed()))
                     });
                     let (built, turn) = built.await?;
-                    let ((command, outcome, details), took) = built?;
+                    let ((command, outcome, details), planned, took) = built?;
+                    sites = planned;
                     let _turn = (took >= COSTLY).then_some(turn);
                     options.check_consent(&details.reports)?;
                     let outcome = match outcome {
@@ -239,6 +247,10 @@ impl ChangeApplier {
                     }
                 })?;
             details.add_to(&mut response);
+            if let Some(sites) = sites {
+                let requested = Box::pin(rehearsals::request(&self.context, call, sites));
+                response.rehearsed = Some(requested.await?);
+            }
             return Ok(self.with_warnings(response, &options));
         }
     }

@@ -110,7 +110,7 @@ pub(super) async fn logs(
     for entry in &all {
         let row = session.client.json(entry)?;
         let (kind, age) = (word(&row["kind"]), age(&row["time"]));
-        say(&format!("muster: {kind} to {}, {age} ago: {}", entry.version, line(entry)));
+        say(&format!("muster: {kind} of version {}, {age} ago: {}", entry.version, line(entry)));
         // The printer escapes control characters.
         session
             .printer

@@ -49,7 +49,7 @@ impl State {
     }
 
     /// The reason why a host cannot rehearse now, whichever jobs it has.
-    pub(crate) fn host_rehearsal_obstacle(
+    pub fn host_rehearsal_obstacle(
         &self,
         key: &BackupKey,
         kind: RehearsalKind,

@@ -73,7 +73,7 @@ impl State {
     }
 
     /// The applications that cannot be rehearsed, on one cluster or on any.
-    pub(crate) fn left_out_of_rehearsals(
+    pub fn left_out_of_rehearsals(
         &self,
         at: (&Name, &Name, Option<&Name>),
         stack: &Stack,

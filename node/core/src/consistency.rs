@@ -66,6 +66,7 @@ reads!(
     ListJobsRequest,
     ListVolumesRequest,
     ListBackupsRequest,
+    ListRehearsalsRequest,
     ListDeploymentClustersRequest
 );
 

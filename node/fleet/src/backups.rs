@@ -8,7 +8,7 @@ use api::{
 };
 use model::{
     Backup, BackupCause, BackupFailure, BackupKey, BackupMode, BackupPolicy, BackupRecord,
-    BackupTarget, Contact, DumpFiles, Name, Timestamp,
+    BackupTarget, Contact, DumpFiles, Name, Schedule, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +53,12 @@ impl Times {
         let required = schedule.until(Timestamp(now.0.saturating_sub(grace_ms)));
         Self { schedule, grace_ms, required, next }
     }
+
+    /// The time at which the first run after the `last` success became overdue.
+    fn overdue(&self, last: Timestamp) -> Option<Timestamp> {
+        let missed = (self.required > Some(last)).then(|| self.schedule.after(last))??;
+        Some(missed.plus_ms(self.grace_ms))
+    }
 }
 
 /// The way out of a backup that has only a dump.
@@ -80,16 +86,27 @@ impl<'a> BackupJudge<'a> {
         Self { view, times: BTreeMap::new() }
     }
 
+    fn times(&mut self, schedule: &Schedule) -> Option<&Times> {
+        let (times, now) = (&mut self.times, self.view.now);
+        let times = times.entry((schedule.cron.clone(), schedule.time_zone.clone()));
+        times.or_insert_with(|| Some(Times::of(CronSchedule::of(schedule).ok()?, now))).as_ref()
+    }
+
+    /// The time at which a scheduled drill became overdue. Without a backup, that lack is the problem.
+    pub(crate) fn overdue_drill(&mut self, target: &BackupTarget<'a>) -> Option<Timestamp> {
+        let (state, cron) = (self.view.state, target.policy.rehearse.as_ref()?.cron.clone());
+        let record = state.backups.get(&target.key).filter(|record| record.newest.is_some())?;
+        let passed_at = record.rehearsals.restore_passed_at;
+        let last = passed_at.unwrap_or_else(|| state.backed_up_since(target));
+        self.times(&Schedule { cron, ..state.backup_schedule(target) })?.overdue(last)
+    }
+
     pub(crate) fn verdict(&mut self, target: &BackupTarget<'a>) -> Verdict {
-        let FleetView { state, tenant, now, .. } = self.view;
-        let schedule = state.backup_schedule(target);
-        let times = self.times.entry((schedule.cron.clone(), schedule.time_zone.clone()));
-        let times =
-            times.or_insert_with(|| Some(Times::of(CronSchedule::of(&schedule).ok()?, now)));
+        let FleetView { state, tenant, .. } = self.view;
         let (record, since) = (state.backups.get(&target.key), state.backed_up_since(target));
         let newest = self.view.restorable_backup(target);
         let last = newest.map_or(since, |own| own.time.plus_ms(SKEW_MS));
-        let missed = times.as_ref().filter(|times| times.required > Some(last));
+        let times = self.times(&state.backup_schedule(target));
         let known = |cause, detail| (BackupFailure { cause, detail }, since);
         let secret = state.missing_backup_secret(tenant, target.policy, Some(&target.key.cluster));
         let failure = (secret.map(|detail| known(BackupCause::Secret, detail)))
@@ -99,10 +116,10 @@ impl<'a> BackupJudge<'a> {
             .or_else(|| record?.repository_damage.0.clone())
             .or_else(|| record?.failure.clone());
         Verdict {
-            overdue: missed.and_then(|own| Some(own.schedule.after(last)?.plus_ms(own.grace_ms))),
+            overdue: times.and_then(|times| times.overdue(last)),
             failure,
             omission: newest.and_then(|backup| Some((omission(target, backup)?, backup.time))),
-            next: times.as_ref().and_then(|times| times.next),
+            next: times.and_then(|times| times.next),
         }
     }
 

@@ -21,6 +21,7 @@ mod list;
 mod partial;
 mod places;
 mod problems;
+pub mod rehearsals;
 pub mod rollback;
 mod rollout;
 mod rows;

@@ -213,6 +213,12 @@ impl<'a> FleetView<'a> {
             RolloutPhase::Held => held(format!(
                 "The update of {name} to {version} failed, and was rolled back to {stable}"
             )),
+            RolloutPhase::Paused if self.state.failed_rehearsal(self.tenant, row).is_some() => {
+                let title = format!("A rehearsal holds the update of {name} to {version}");
+                let remedy = format!("Deploy a correction, or run `muster rollout resume {name}`");
+                let text = format!("{remedy} to rehearse again. Cause: {}", rollout.reason);
+                Some(("paused", Health::Degraded, title, text))
+            }
             RolloutPhase::Paused => {
                 let title = format!("The update of {name} to {version} is paused");
                 Some(("paused", Health::Degraded, title, rollout.reason.clone()))

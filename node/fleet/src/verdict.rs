@@ -109,7 +109,9 @@ impl FleetView<'_> {
         }
         // A script that reads only `done` must not take the rollback for its update.
         let done = progress.done && !(is_update && row.undone_failure().is_some());
-        v1::DeploymentProgress { verdict: Some(verdict), done, ..progress }
+        let rehearsal_failed = self.state.failed_rehearsal(self.tenant, row).map(|_| true);
+        let (verdict, rehearsing) = (Some(verdict), self.rehearsing(row));
+        v1::DeploymentProgress { verdict, done, rehearsing, rehearsal_failed, ..progress }
     }
 
     /// The state of the move that keeps a job on a host that has left its cluster.

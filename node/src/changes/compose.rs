@@ -215,12 +215,12 @@ impl ChangeApplier {
         let images = self.find_images(call, &mut own, &mut options).await?;
         options.warnings.extend(own.updated_images());
         let own = Arc::new(own);
-        if options.validate_only {
+        if options.is_preview() {
             options.registrations.extend(registrations);
         } else if !packed.is_empty() {
             // A request that is rejected stores no files.
-            let trial =
-                Options { validate_only: true, request_id: None, registrations, ..options.clone() };
+            let trial = Options { rehearse: false, registrations, ..options.clone() };
+            let trial = Options { validate_only: true, request_id: None, ..trial };
             self.commit(call, trial, Some(own.clone())).await?;
             for content in &packed {
                 self.store_content(&own.tenant, content, (false, call.deadline)).await?;

@@ -147,6 +147,9 @@ impl ChangeApplier {
             .map(|consent| consent.with_now(request.now));
         options.canary = canary_of(&request)?;
         let tenant = name_in("tenant", &request.tenant)?;
+        if request.rehearse {
+            Box::pin(self.admit_rehearsal(&call, [tenant.clone()].into(), &mut options)).await?;
+        }
         check_decrypted(&request)?;
         Box::pin(self.check_names(&call)).await?;
         if let Some(project) = take_project(&mut request)? {
@@ -163,7 +166,7 @@ impl ChangeApplier {
                 )
                 .await;
         }
-        let preview = request.validate_only;
+        let preview = options.is_preview();
         let (name, found) = match &request.source {
             Some(Wanted::Image(name)) => {
                 // This hint would tell a deployer of other packages.

@@ -214,6 +214,11 @@ impl DryRun {
         matches!(self.caller, Caller::Source { .. })
     }
 
+    /// The tenants and names of the deployments so far.
+    pub(super) fn deployments(&self) -> impl Iterator<Item = (&Name, &Name)> {
+        self.commands.iter().filter_map(deployment_of)
+    }
+
     /// The number of commands so far.
     pub(super) fn count(&self) -> usize {
         self.commands.len()

@@ -55,7 +55,7 @@ impl ChangeApplier {
         options: &mut Options,
     ) -> Result<BTreeMap<String, String>, Status> {
         // A request with an invalid manifest stores nothing, not even an image.
-        let preview = options.validate_only
+        let preview = options.is_preview()
             || !manifests.import.errors.is_empty()
             || manifests.entries.iter().any(|entry| entry.read.is_err());
         let (given, caller) = (given_images(call), &call.caller);

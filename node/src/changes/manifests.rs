@@ -353,6 +353,13 @@ impl ChangeApplier {
         self.context.linearize(call.deadline).await?;
         // Before any resource or image is read: errors and changed fields would show them.
         options.is_limited = Box::pin(self.authorize_manifests(&call, &manifests)).await?;
+        if call.request.rehearse {
+            let targets = manifests.entries.iter().filter_map(|entry| entry.read.as_ref().ok());
+            let targets = targets.filter(|(target, _)| target.kind == Kind::Deployment);
+            let tenants =
+                targets.filter_map(|(own, _)| api::resource::tenant(&own.resource)).collect();
+            Box::pin(self.admit_rehearsal(&call, tenants, &mut options)).await?;
+        }
         let mut images = BTreeMap::new();
         if self.remembered(&options).is_none() {
             let state = self.context.ledger.read(State::clone);

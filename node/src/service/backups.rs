@@ -1,19 +1,20 @@
-//! Lists backups, and passes the requests of operators on to hosts.
+//! Lists backups and rehearsals, and passes the requests of operators on to hosts.
 
 use super::{
     tenant_of,
     volumes::{Volumes, end_of_input},
 };
+use crate::changes::rehearsals::{self, Site};
 use api::{
-    convert::{backup::copy_to_backup, rejection},
+    convert::{backup::copy_to_backup, rehearsal::kind_to_proto, rejection},
     reason::bad_field,
     v1::{self, backups_server::Backups as Service, volume_task::Action},
 };
 use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{
-    BackupCommand, BackupKey, Command, Contact, Key, Name, Rejection, State, VolumeCommand,
-    rejection::Code,
+    BackupCommand, BackupKey, Command, Contact, Key, Name, RehearsalKind, Rejection, State,
+    VolumeCommand, rejection::Code,
 };
 use node_core::{
     access::AuthorizedCall,
@@ -29,6 +30,8 @@ use tonic::{Request, Response, Status};
 /// Requests that wait for the log at a time. It puts them into one entry.
 const REQUESTS_AT_ONCE: usize = 128;
 const HISTORY_MAX: usize = 1_000;
+/// The hosts in a page of rehearsals with their output.
+const OUTPUTS_MAX: i32 = 50;
 
 type Call = AuthorizedCall<v1::BackupsRequest>;
 type Requested = Result<Response<v1::BackupsRequested>, Status>;
@@ -93,6 +96,68 @@ impl Service for Backups {
             keys = vec![owner.map_or_else(|| self.reader(keys), Ok)?];
         }
         self.request(&call, keys, BackupCommand::Verify { id }).await
+    }
+
+    async fn rehearse_backup(
+        &self,
+        request: Request<v1::BackupsRequest>,
+    ) -> Result<Response<v1::RehearsalsRequested>, Status> {
+        let context = &self.0.0.context;
+        let call = context.granted_in_tenant(request).await?;
+        if !call.request.id.is_empty() {
+            let message = "a drill restores the newest backup";
+            return Err(rejected(bad_field("id", message, "leave out the id")));
+        }
+        let (keys, (state, _)) = (self.keys(&call, Scope::Targets).await?, context.fork());
+        let is_small = super::is_small(&state);
+        let find = move || {
+            Vec::from_iter(keys.into_iter().map(|key| {
+                let obstacle = state.rehearsal_obstacle(&key, RehearsalKind::Restore);
+                Site::new(key, None, obstacle)
+            }))
+        };
+        let sites = self.0.0.walk(&call, is_small, find).await?;
+        Box::pin(rehearsals::request(context, &call, sites)).await.map(Response::new)
+    }
+
+    async fn list_rehearsals(
+        &self,
+        request: Request<v1::ListRehearsalsRequest>,
+    ) -> Result<Response<v1::ListRehearsalsResponse>, Status> {
+        let resources = &self.0.0;
+        let call = resources.context.granted_in_tenant(request).await?;
+        let asked = &call.request;
+        let name = |field, text: Option<&str>| text.map(|text| name_in(field, text)).transpose();
+        let deployment = name("deployment", asked.deployment.as_deref())?;
+        let cluster = name("cluster", asked.cluster.as_deref())?;
+        let (tenant, only, with_output) = (asked.tenant.clone(), asked.kind, asked.with_output);
+        let filter = format!("rehearsals {tenant} {deployment:?} {cluster:?} {only}");
+        let size = if with_output { asked.page_size.min(OUTPUTS_MAX) } else { asked.page_size };
+        let wanted = PageRequest { size, token: &asked.page_token, filter };
+        let page =
+            resources.list_in_fleet(&call, wanted, asked.consistency()?, move |state, after| {
+                let Some(row) = state.tenants.get(&tenant_of(state, &tenant)?) else {
+                    return Ok(Box::new(std::iter::empty()));
+                };
+                let view = FleetView::new(state, &row.meta.name, state.globals.time);
+                let keys =
+                    view.rehearsal_keys(deployment.as_ref()).into_iter().filter(move |key| {
+                        is_at(key, cluster.as_ref(), None)
+                            && !matches!(after, Some(Key::Backup(last)) if key <= last)
+                    });
+                Ok(Box::new(keys.filter_map(move |key| {
+                    let kinds =
+                        [RehearsalKind::Restore, RehearsalKind::Update, RehearsalKind::Plan];
+                    let kinds =
+                        kinds.into_iter().filter(|kind| [0, kind_to_proto(*kind)].contains(&only));
+                    let all = Vec::from_iter(kinds.filter_map(|kind| view.rehearsal(&key, kind)));
+                    (!all.is_empty()).then_some((Key::Backup(key), all))
+                })))
+            });
+        let Page { rows, next: next_page_token, revision } = page.await?;
+        let mut rehearsals = Vec::from_iter(rows.into_iter().flatten());
+        rehearsals.iter_mut().filter(|_| !with_output).for_each(|entry| entry.output.clear());
+        Ok(Response::new(v1::ListRehearsalsResponse { rehearsals, next_page_token, revision }))
     }
 
     async fn forget(&self, request: Request<v1::BackupsRequest>) -> Requested {

@@ -42,7 +42,8 @@ pub struct Arguments {
     #[arg(long)]
     rehearse: bool,
     /// Wait at most this long for the rehearsals [default: 1h]
-    #[arg(long, value_name = "DURATION", value_parser = crate::parse::span, requires = "rehearse", require_equals = true)]
+    #[arg(long, value_name = "DURATION", value_parser = crate::parse::span, requires = "rehearse", num_args = 0..=1,
+        default_missing_value = "1h", require_equals = true)]
     wait: Option<Duration>,
     #[command(flatten, next_help_heading = "Compose files")]
     flags: SharedFlags,

@@ -263,7 +263,9 @@ fn timeout(name: &str, found: &Value, verdict: &v1::Verdict, span: Duration) -> 
     }
     let text = if verdict.reason() == Reason::Updating { &own } else { &verdict.text };
     let more = status::downloads(found).map(|text| format!("; {text}")).unwrap_or_default();
-    let step = if found["rollout"]["waiting"].as_str().is_some_and(|text| !text.is_empty()) {
+    let step = if found["progress"]["rehearsing"].is_string() {
+        format!("see its rehearsals with `muster get rehearsals {name}`")
+    } else if found["rollout"]["waiting"].as_str().is_some_and(|text| !text.is_empty()) {
         format!("ignore windows and freezes with `muster rollout resume {name} --now`")
     } else {
         format!("see the reason with `muster describe deployment {name}`")

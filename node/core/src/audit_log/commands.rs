@@ -216,7 +216,8 @@ fn volume(command: &VolumeCommand) -> Option<Entry> {
         VolumeCommand::Backup(key, command) => {
             let action = match command {
                 BackupCommand::Report(_) | BackupCommand::Rehearsed(_) => return None,
-                BackupCommand::Rehearse(_) => "backup.rehearse",
+                BackupCommand::Rehearse(None) => "backup.rehearse",
+                BackupCommand::Rehearse(Some(_)) => "deployment.rehearse",
                 BackupCommand::Run => "backup.run",
                 BackupCommand::Verify { .. } => "backup.verify",
                 BackupCommand::Forget => "backup.forget",

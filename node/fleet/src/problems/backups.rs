@@ -1,4 +1,4 @@
-//! Backups that fail or are overdue: one problem for each policy and cause.
+//! Backups and drills that fail or are overdue: one problem for each policy and cause.
 
 use super::ProblemGroup;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 use api::{convert::backup::failure_to_proto, v1::Health};
 use model::{
     BackupCause, BackupPolicy, BackupTarget, ClaimObstacle, Contact, Deployment, Host, Meta,
-    Rejection, Timestamp,
+    RehearsalKind, RehearsalOutcome, Rejection, State, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +66,40 @@ fn trouble(verdict: Verdict, host: &Host) -> Option<Trouble> {
             Some(plain("overdue", verdict.overdue?, "are overdue", remedy))
         }
     }
+}
+
+/// The trouble of a target's drills. It lasts until one passes.
+fn drill_trouble(
+    state: &State,
+    target: &BackupTarget<'_>,
+    overdue: Option<Timestamp>,
+) -> Option<Trouble> {
+    let (key, kind) = (&target.key, RehearsalKind::Restore);
+    let last = state.backups.get(key)?.rehearsals.results.get(&kind);
+    let (key, title, remedy) = match last.map(|(result, _)| result.outcome) {
+        Some(RehearsalOutcome::Failed) => (
+            "drill-failed",
+            "fail their drill",
+            "see `muster logs --rehearsal`, correct the backup, and run `muster backup rehearse`",
+        ),
+        Some(RehearsalOutcome::Inconclusive) => (
+            "drill-inconclusive",
+            "have an inconclusive drill",
+            "remove the cause, and run `muster backup rehearse`",
+        ),
+        Some(RehearsalOutcome::Passed) | None => {
+            return Some(Trouble {
+                since: overdue?,
+                key: "drill-overdue".to_owned(),
+                title: "are overdue for a drill".to_owned(),
+                detail: state.rehearsal_obstacle(key, kind).unwrap_or_default(),
+                remedy: "`muster backup rehearse` tries a drill now",
+            });
+        }
+    };
+    let (result, since) = last?;
+    let (key, title, detail) = (key.to_owned(), title.to_owned(), result.message.clone());
+    Some(Trouble { key, since: *since, title, detail, remedy })
 }
 
 /// The end of a problem's id for claims with this obstacle, and the remedy. Without one their agent reports no claims.
@@ -178,9 +212,14 @@ impl<'a> FleetView<'a> {
             let mut all = self.state.data_to_back_up(&target.key);
             all.any(|(_, copy)| copy.loss.is_some() || copy.restore.is_some())
         };
+        let mut troubles = Vec::new();
         for target in targets.filter(|target| !has_other_problem(target)) {
             let Some(host) = self.state.host(self.tenant, &target.key.host) else { continue };
-            let Some(own) = trouble(judge.verdict(&target), host) else { continue };
+            let of_drill = drill_trouble(self.state, &target, judge.overdue_drill(&target));
+            let found = trouble(judge.verdict(&target), host).into_iter().chain(of_drill);
+            troubles.extend(found.map(|own| (target.clone(), host, own)));
+        }
+        for (target, host, own) in troubles {
             let id = format!("backuppolicies/{}/{}", meta.name, own.key);
             let (found, deployments, hosts) = groups.entry(id.clone()).or_insert_with(|| {
                 (

@@ -4,8 +4,8 @@ use crate::testing::Fleet;
 use api::v1::backup_entry::State as EntryState;
 use model::{
     Backup, BackupCause, BackupCommand, BackupFailure, BackupKey, BackupMethod, BackupPolicy,
-    BackupReport, Caller, Command, Component, ObjectSpec, Schedule, Secret, Timestamp,
-    VolumeCommand, VolumeId,
+    BackupReport, Caller, Command, Component, ObjectSpec, RehearsalKind, RehearsalOutcome,
+    RehearsalResult, Schedule, Secret, Timestamp, VolumeCommand, VolumeId,
 };
 use node_core::testing::{draft, name};
 
@@ -16,7 +16,8 @@ fn key(number: u8) -> BackupKey {
     BackupKey { tenant: name("acme"), deployment: name("shop"), cluster, host }
 }
 
-/// Three hosts have data of `shop`, which is backed up at 03:00. The third has `third` as the name of its component.
+/// Three hosts have data of `shop`, which is backed up at 03:00, with a drill on the 5th.
+/// The third has `third` as the name of its component.
 fn fleet(third: &str) -> Fleet {
     let mut fleet = Fleet::running();
     for (number, program) in [(1, Component::RESTIC), (2, Component::RESTIC), (3, third)] {
@@ -34,9 +35,11 @@ fn fleet(third: &str) -> Fleet {
     }
     let (time_zone, overlap, catch_up_ms, suspended, site_time) = Default::default();
     let cron = "0 3 * * *".to_owned();
+    let schedule = Schedule { cron, time_zone, overlap, catch_up_ms, suspended, site_time };
+    let drill = Some(Schedule { cron: "0 4 5 * *".to_owned(), ..schedule.clone() });
     let policy = BackupPolicy {
         deployments: [(name("shop"), BackupMethod::Pause)].into(),
-        schedule: Schedule { cron, time_zone, overlap, catch_up_ms, suspended, site_time },
+        schedule,
         repository: "rest:https://nas".to_owned(),
         password: name("nightly"),
         credentials: None,
@@ -47,7 +50,7 @@ fn fleet(third: &str) -> Fleet {
         host_paths: Default::default(),
         login_per_cluster: Default::default(),
         shared_login: Default::default(),
-        rehearse: Default::default(),
+        rehearse: drill.into(),
         checks: Default::default(),
     };
     let secret =
@@ -125,4 +128,36 @@ fn failures_make_one_alert_for_each_cause_until_a_backup_succeeds() {
     report(&mut fleet, 2, Ok(Timestamp(10 * HOUR_MS)));
     report(&mut fleet, 2, Err(BackupCause::Interrupted));
     assert_eq!(keys(&fleet), expected[..1]);
+}
+
+#[test]
+fn drill_is_a_problem_until_one_passes_also_if_it_never_starts() {
+    let mut fleet = fleet(Component::RESTIC);
+    let now = Timestamp((4 * 24 + 11) * HOUR_MS);
+    fleet.now = now;
+    (1..=3).for_each(|number| report(&mut fleet, number, Ok(now)));
+    assert_eq!(titles(&fleet), ["Backups of shop on 3 clusters are overdue for a drill"]);
+    for (number, outcome) in [(1, RehearsalOutcome::Passed), (2, RehearsalOutcome::Failed)] {
+        let (id, message, version, backup, restore_ms, checked, left_out, output) =
+            Default::default();
+        let kind = RehearsalKind::Restore;
+        let result = RehearsalResult {
+            kind,
+            id,
+            outcome,
+            message,
+            version,
+            backup,
+            restore_ms,
+            checked,
+            left_out,
+            output,
+        };
+        let mut record = fleet.state.backups.get(&key(number)).unwrap().clone();
+        record.rehearsals.0.results.insert(kind, (result, now));
+        record.rehearsals.0.restore_passed_at = (number == 1).then_some(now);
+        fleet.state.backups.put(key(number), record);
+    }
+    let expected = ["c02 fail their drill", "c03 are overdue for a drill"];
+    assert_eq!(titles(&fleet), expected.map(|end| format!("Backups of shop on {end}")));
 }

@@ -24,7 +24,7 @@ impl ChangeApplier {
     ) -> Result<BTreeMap<String, String>, Status> {
         let fields = manifest::image_fields(&mut own.draft);
         let names: BTreeSet<String> = fields.iter().map(|field| field.text.clone()).collect();
-        let (tenant, builds, preview) = (&own.tenant, &own.builds, options.validate_only);
+        let (tenant, builds, preview) = (&own.tenant, &own.builds, options.is_preview());
         let tags = &own.tags;
         let lookups = stream::iter(names).map(|name: String| async move {
             let found = match builds.iter().find(|build| build.image == name) {

@@ -5,6 +5,7 @@ mod kept;
 mod outdated;
 mod overrides;
 mod passwords;
+mod rehearsals;
 mod reports;
 mod values;
 
