@@ -6,7 +6,7 @@
 //!
 //! A module imports only those after it in this list:
 //! - Assembly and dispatch: `host_agent`, `run`, `session`, `commands`.
-//! - Work: `backups`, `moves`, `tasks`, `executor`, `machine`, `usage`, `credentials`, `data_gc`, `port_forward`, `logs`.
+//! - Work: `rehearsals`, `backups`, `moves`, `tasks`, `executor`, `machine`, `usage`, `credentials`, `data_gc`, `port_forward`, `logs`.
 //! - Jobs and their content: `drivers`, `database`, `routes`, `volumes`, `images`, `peers`, `downloads`.
 //! - The connection and the machine: `control`, `host`.
 //! - Decisions and state: `reconcile`, `download_watch`, `agent_state`.
@@ -36,6 +36,7 @@ pub mod moves;
 pub mod peers;
 mod port_forward;
 pub mod reconcile;
+mod rehearsals;
 mod routes;
 mod run;
 mod session;

@@ -28,6 +28,7 @@ mod networks;
 mod peers;
 mod planning;
 mod rechecks;
+mod rehearsals;
 mod repairs;
 mod rest;
 mod restart;
@@ -96,7 +97,7 @@ pub fn run<D: Disk>(
 pub(crate) async fn run_with<D: Disk>(
     config: AgentConfig,
     deps: AgentDependencies<D>,
-    HostParts { notices, link, usage, volumes, moves }: HostParts,
+    HostParts { notices, link, usage, volumes, moves, scratch }: HostParts,
     until: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     let mut log = AgentStateLog::open_or_replace(
@@ -140,6 +141,7 @@ pub(crate) async fn run_with<D: Disk>(
     (session.commands.backups, session.commands.moves) =
         (Box::pin(agent.open_backups()).await?, moves);
     Box::pin(agent.open_moves()).await?;
+    agent.rehearsals.open(scratch);
     if agent.deps.driver.watcher().is_some() {
         agent.restarts = RestartRequests::watch(&agent.config.data);
     }
@@ -195,6 +197,7 @@ struct AgentLoop<D: Disk> {
     tasks: TaskRunner<D>,
     backups: Option<crate::backups::BackupRunner<D>>,
     moves: Option<crate::moves::MoveRunner<D>>,
+    rehearsals: crate::rehearsals::RehearsalRunner,
     routes: HostRoutes,
     /// The revision of the routing table that control has not been told to be written.
     routes_untold: Option<u64>,
@@ -235,6 +238,7 @@ impl<D: Disk> AgentLoop<D> {
             .await?,
             backups: None,
             moves: None,
+            rehearsals: Default::default(),
             executor,
             log,
             data_gc,
@@ -323,6 +327,7 @@ impl<D: Disk> AgentLoop<D> {
                     Box::pin(self.take_backup_result(done)).await?;
                 }
                 Some(()) = moves::finished(&mut self.moves) => {}
+                Some(()) = self.rehearsals.finished() => {}
                 () = self.rest.news(&mut self.machine, &mut self.usage, &mut self.log_sinks) => {}
                 Some(()) = self.peers.changed() => {}
                 Some(()) = self.idle.answered() => {}
@@ -352,7 +357,7 @@ impl<D: Disk> AgentLoop<D> {
         self.follow_pod_logs();
         self.report_log_sinks();
         self.begin_recheck();
-        Ok(wake_at.min(self.send_reports()))
+        Ok(self.advance_rehearsals(wake_at).min(self.send_reports()))
     }
 
     /// Carries out plans until one is empty. Returns when to reconcile next, and may advance the next probe.

@@ -192,3 +192,9 @@ impl UsageHandle {
         history
     }
 }
+
+/// The bytes of memory that the host has available, and in all.
+pub(crate) fn memory() -> Option<(u64, u64)> {
+    let sample = host::HostMeter::new("/proc".into()).sample(0);
+    Some((sample.memory_capacity.saturating_sub(sample.memory?), sample.memory_capacity))
+}

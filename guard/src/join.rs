@@ -66,12 +66,13 @@ fn not_started(error: &io::Error) -> ExitCode {
 
 fn join(dir: &Path, command: &str) -> io::Result<ExitStatus> {
     let state: JobState = files::read_json(&dir.join(files::STATE))?;
+    let spec: JobSpec = files::read_json(&dir.join(files::SPEC))?;
+    spec.take_priority();
     let init = InitProcess::pid_in(dir)?;
     if let Some(user) = other_namespace(state.guard_pid, "user")? {
         setns(user, CloneFlags::CLONE_NEWUSER)?;
         container::keep_rights()?;
     }
-    let spec: JobSpec = files::read_json(&dir.join(files::SPEC))?;
     let is_container = spec.driver == DriverKind::Container;
     // A container's program may have a PID namespace inside that of the init process.
     let members = if is_container { exec::children(init) } else { vec![init] };

@@ -177,6 +177,7 @@ fn guard(dir: &Path) -> Result<(), GuardError> {
     wait_until_alone(&dir)?;
     let mut spec: JobSpec =
         files::read_json(&dir.join(files::SPEC)).map_err(io_error("read the job's spec.json"))?;
+    spec.take_priority();
     spec.complete(io::stdin().lock()).map_err(io_error("read the job's secrets"))?;
     let earlier = files::read_json::<JobState>(&dir.join(files::STATE));
     let state = JobState {

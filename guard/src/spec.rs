@@ -234,6 +234,9 @@ pub struct JobSpec {
     /// Whether the job is stateless: its data folder is no volume.
     #[serde(default)]
     pub stateless: bool,
+    /// Whether it gives way to other jobs when the host is short of memory or time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub gives_way: bool,
     /// The file that its first program gets as its standard input.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input: Option<PathBuf>,
@@ -275,6 +278,14 @@ impl JobSpec {
     /// Whether the job is an attempt of a task.
     pub fn is_task(&self) -> bool {
         matches!(model::Slot::parse(&self.slot), Some(model::Slot::Run(_)))
+    }
+
+    /// Gives this process and its children the job's priority. Without weights, the priority of I/O follows from it.
+    pub(crate) fn take_priority(&self) {
+        if self.gives_way {
+            drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
+            _ = rustix::process::setpriority_process(None, 10);
+        }
     }
 
     /// The folder with the routes. Like the lease file it lies directly in the agent's folder.

@@ -107,6 +107,12 @@ impl<D: Disk> BackupRunner<D> {
         all
     }
 
+    /// Whether a deployment's data is being restored, or copied for an update.
+    pub(crate) fn handles_data(&self, key: &Key) -> bool {
+        self.journal.restores.get(key).is_some_and(super::restore::SavedRestore::is_open)
+            || self.copying.get(key).is_some_and(|work| work.phase != Phase::Waiting)
+    }
+
     /// Takes the state of the jobs from the newest plan.
     pub(crate) fn observe(&mut self, users: BTreeMap<Key, DataUsers>) {
         self.users = users;

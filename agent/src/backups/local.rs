@@ -52,7 +52,12 @@ pub struct DiskBackups {
     originals: Arc<Mutex<BTreeMap<PathBuf, Arc<Original>>>>,
     /// The copies that a first pass has begun, by their folders.
     drafts: Arc<Mutex<BTreeMap<PathBuf, TreeCopy>>>,
+    /// The volumes that a capture copies; `None`: all.
+    only: Option<VolumeFilter>,
 }
+
+/// Says whether a volume is wanted.
+pub(crate) type VolumeFilter = Arc<dyn Fn(&model::VolumeId) -> bool + Send + Sync>;
 
 /// A volume as it was when it was copied.
 struct Original {
@@ -141,7 +146,7 @@ impl DiskBackups {
     fn new(store: Arc<VolumeStore>, config: &GuardedConfig) -> Self {
         let (program, pause_ms_max) = (config.program.clone(), config.pause_ms_max);
         let (setbacks, originals, drafts) = Default::default();
-        Self { store, program, pause_ms_max, setbacks, originals, drafts }
+        Self { store, program, pause_ms_max, setbacks, originals, drafts, only: None }
     }
 
     /// Runs blocking work on another thread.

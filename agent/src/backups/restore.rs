@@ -2,6 +2,7 @@
 //!
 //! Each step may be repeated after a kill, except the load: the journal notes its beginning first.
 
+mod drill;
 mod local_copy;
 mod steps;
 
@@ -13,6 +14,7 @@ use api::v1::{self, RestoreStep, restore_report::State};
 use model::{BackupCause, Name, Revision};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::drill::Drill;
 pub(super) use self::steps::load_program;
 use super::{BackupError, BackupHost, ClosingRecord, KeptData, LocalArchive};
 

@@ -103,6 +103,7 @@ pub fn spec(app: &str, assignment: u64) -> JobSpec {
         secret_files: Vec::new(),
         workload_id: String::new(),
         stateless: false,
+        gives_way: false,
         input: None,
     }
 }

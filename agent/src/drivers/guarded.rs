@@ -117,6 +117,11 @@ impl GuardedDriver {
         })
     }
 
+    /// Lets its running jobs give way to those of other drivers.
+    pub(crate) fn lower_weight(&self) {
+        Cgroups::detect().lower_weight(&self.config.cgroup_parent());
+    }
+
     fn dir(&self, job: &JobId) -> PathBuf {
         self.config.jobs().join(job.as_str())
     }

@@ -91,6 +91,7 @@ impl<D: Disk> Executor<D> {
             secret_files: Vec::new(),
             workload_id: workload_id(folder, workload),
             stateless: workload.serving.copies == ReplicaMode::Stateless,
+            gives_way: false,
             input: None,
             lease: PathBuf::new(),
             cgroup: String::new(),
@@ -115,6 +116,18 @@ impl<D: Disk> Executor<D> {
             Ok::<_, StartError>(self.driver.prepare(&id, spec).await?)
         };
         prepared.await.map_err(|error| error.failure(&own.key))
+    }
+
+    /// The specification of a job for the driver of rehearsals.
+    pub(crate) async fn rehearsed_spec(
+        &self,
+        key: &JobKey,
+        data_dir: PathBuf,
+        workload: &Workload,
+    ) -> Result<JobSpec, Failure> {
+        let folder = DataFolder { key: key.clone(), deployment: None };
+        let spec = self.spec(&folder, Assignment(0), workload).await;
+        Ok(JobSpec { data_dir, gives_way: true, ..spec.map_err(|error| error.failure(key))? })
     }
 
     async fn pod_images(&self, workload: &Workload) -> Vec<PodImage> {

@@ -12,6 +12,7 @@ use crate::driver::Driver;
 use crate::drivers::guarded::GuardedConfig;
 use crate::drivers::helm::{HelmDriver, Kubernetes, PullSecrets};
 use crate::machine::HostKubernetes;
+use crate::rehearsals::Scratch;
 use crate::run::RunError;
 
 pub(super) fn pull_secrets(
@@ -27,6 +28,11 @@ pub(super) fn guards(config: &AgentConfig) -> GuardedConfig {
     let (limits, containers) = (config.guards, config.containers.clone());
     let executables = config.executables.clone();
     GuardedConfig { limits, containers, executables, ..GuardedConfig::new(config.data.clone()) }
+}
+
+/// The folder for rehearsals, if the agent has guards.
+pub(super) fn scratch(config: &AgentConfig, live: &DiskBackups) -> Option<Arc<Scratch>> {
+    config.kubernetes.is_none().then(|| Arc::new(Scratch::new(guards(config), live.clone())))
 }
 
 /// The driver of an agent that serves only a cluster, with its volumes.

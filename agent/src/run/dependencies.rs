@@ -83,4 +83,5 @@ pub(crate) struct HostParts {
     pub(crate) usage: Option<crate::usage::UsageHandle>,
     pub(crate) volumes: Option<crate::backups::DiskBackups>,
     pub(crate) moves: Option<crate::moves::DiskMoves>,
+    pub(crate) scratch: Option<Arc<crate::rehearsals::Scratch>>,
 }

@@ -290,7 +290,8 @@ impl<D: Disk> AgentLoop<D> {
         let Some(upcoming) = self.machine.images() else { return };
         let mut images = in_use(self.log.state());
         images.extend(upcoming);
-        images.extend(self.tasks.workloads().flat_map(|workload| needed_by(workload)));
+        let others = self.tasks.workloads().chain(self.rehearsals.workloads());
+        images.extend(others.flat_map(|workload| needed_by(workload)));
         self.follow_uses();
         match self.deps.images.retain(images).await {
             Ok(left) => self.images = left,

@@ -109,6 +109,12 @@ impl MachineWork {
         self.order.is_none() && self.download.is_empty()
     }
 
+    /// Whether the ordered operation may reboot the host or replace the agent.
+    pub(super) fn may_end_agent(&self) -> bool {
+        use HostAction::{Reboot, Update, Upgrade};
+        self.order.is_some_and(|order| matches!(order.action, Reboot | Update | Upgrade(_)))
+    }
+
     /// Waits until the operator has new findings. `None` without an operator.
     pub(super) async fn changed(&mut self) -> Option<()> {
         self.link.as_mut()?.findings.changed().await.ok()

@@ -142,6 +142,7 @@ impl<D: Disk> AgentLoop<D> {
         let state = self.log.state();
         let ordered = state.jobs().filter(|(_, job)| job.order.is_some());
         let workloads = ordered.flat_map(|(_, job)| job.workloads());
+        let workloads = workloads.chain(self.rehearsals.workloads());
         let named = workloads.chain(self.tasks.workloads()).flat_map(|workload| {
             let named = named_secrets(workload.env.values());
             named.map(|(name, key)| (name.as_str(), key, workload.spec_revision))

@@ -111,6 +111,7 @@ impl<D: Disk> AgentLoop<D> {
         self.tasks.reset();
         self.backups.iter_mut().for_each(BackupRunner::reset);
         self.moves.iter_mut().for_each(MoveRunner::reset);
+        self.rehearsals.reset();
         self.reporter.reset();
     }
 
@@ -175,6 +176,7 @@ impl<D: Disk> AgentLoop<D> {
         let routing = orders.routing.take().or(orders.full.then(Default::default));
         let log_sinks = orders.log_sinks.take().or(orders.full.then(Default::default));
         let backups = orders.backups.take().or(orders.full.then(Default::default));
+        let rehearsals = orders.rehearsals.take().or(orders.full.then(Default::default));
         let (restores, moves) =
             (std::mem::take(&mut orders.restores), std::mem::take(&mut orders.moves));
         let kept_routes =
@@ -206,6 +208,7 @@ impl<D: Disk> AgentLoop<D> {
             self.volumes.supersede(superseded);
             self.accept_backups(backups, restores);
             self.accept_moves(moves);
+            self.accept_rehearsals(rehearsals);
         }
         if let Some(machine) = machine.filter(|_| !set_refused) {
             self.machine.accept(&machine);

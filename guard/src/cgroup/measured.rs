@@ -31,6 +31,16 @@ impl Cgroups {
         group
     }
 
+    /// Gives the jobs below `parent` a tenth of the usual share of processors and disks, where the kernel has such weights.
+    pub fn lower_weight(&self, parent: &str) {
+        for base in self.bases() {
+            for (file, weight) in [("cpu.weight", "10"), ("cpu.shares", "102"), ("io.weight", "10")]
+            {
+                drop(fs::write(base.join(parent).join(file), weight));
+            }
+        }
+    }
+
     /// Adds the groups that count a job's memory and processor time, where this host allows them.
     fn measure(&self, parent: &str, name: &str, group: &mut JobCgroup) {
         for controller in [Controller::Memory, Controller::CpuAccounting] {

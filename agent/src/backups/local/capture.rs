@@ -12,7 +12,7 @@ use model::{BackupCause, DriverKind, DumpFiles, VolumeKey};
 use super::command::{Dump, Server};
 use super::files::Saving;
 use super::survey::Notes;
-use super::{Caller, DiskBackups, key_of, measure, of_volume};
+use super::{Caller, DiskBackups, VolumeFilter, key_of, measure, of_volume};
 use crate::backups::{Archive, BackupError, CaptureMethod, CaptureRequest, Captured, LocalArchive};
 use crate::volumes::VolumeError;
 use crate::volumes::host_folder::without_included;
@@ -50,6 +50,11 @@ pub(super) fn interrupted(message: impl Into<String>) -> BackupError {
 }
 
 impl DiskBackups {
+    /// The same for copies of some volumes. Their failures delay no backup.
+    pub(crate) fn limited_to(&self, only: VolumeFilter) -> Self {
+        Self { only: Some(only), setbacks: Default::default(), ..self.clone() }
+    }
+
     /// Adds the archives of the volumes to a set, and makes it durable.
     pub(super) fn complete_set(
         &self,
@@ -172,6 +177,7 @@ impl DiskBackups {
         }
         // A job that has started on such data has left a mark.
         keys.retain(|key| !key.id.is_replaced() || store.mark(key).is_some());
+        keys.retain(|key| self.only.as_ref().is_none_or(|is_wanted| is_wanted(&key.id)));
         let mut all = Vec::<Source>::new();
         for key in without_included(&keys) {
             let mut source = self.source(&key).map_err(|error| of_volume(&key, error))?;

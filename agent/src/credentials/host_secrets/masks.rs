@@ -51,6 +51,16 @@ impl<D: Disk> HostSecrets<D> {
         Some(found)
     }
 
+    /// The mask for the output of a workload that starts now. `None` if a value is missing.
+    pub(crate) async fn mask_for(
+        &self,
+        workload: &Workload,
+        images: &dyn HostImages,
+    ) -> Option<Mask> {
+        let values = self.to_hide(workload, images).await?;
+        Some(Mask::of(&Vec::from_iter(values.into_iter().map(|(value, _)| value))))
+    }
+
     /// Keeps the values with which an attempt of this workload starts.
     pub(crate) async fn keep_for_attempt(
         &self,

@@ -1,6 +1,7 @@
 //! Stops a job, and removes its files.
 
 use std::fs;
+use std::io;
 use std::time::Duration;
 
 use guard::cgroup::Cgroups;
@@ -11,11 +12,31 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::time::Instant;
 
-use super::{GuardedDriver, blocking, former, running};
+use super::{GuardedConfig, GuardedDriver, blocking, former, running};
 use crate::driver::{Cause, DriverError, GuardPhase, JobId, JobState};
 
 /// A guard is killed if a stop takes this much longer than the job's grace period.
 const STOP_EXTRA_MS: u64 = 5_000;
+
+impl GuardedConfig {
+    /// Kills all jobs, and deletes the root with their data. It fails while one still runs. It needs no room on the disk.
+    pub(crate) fn remove_all(&self) -> io::Result<()> {
+        let jobs = Vec::from_iter(fs::read_dir(self.jobs()).into_iter().flatten().flatten());
+        for job in &jobs {
+            let (dir, name) = (job.path(), job.file_name());
+            // Fails without a guard.
+            drop(guard::control::ask::<JobState>(&dir, GuardRequest::Stop { grace_ms: 0 }));
+            Cgroups::detect().remove(&self.cgroup_parent_of(&dir), &name.to_string_lossy());
+        }
+        for job in jobs {
+            if guard::is_up(&job.path())? {
+                return Err(io::ErrorKind::ResourceBusy.into());
+            }
+            ContainerFolder::of(&job.path()).remove()?;
+        }
+        files::remove_tree(&self.root)
+    }
+}
 
 impl GuardedDriver {
     pub(super) async fn end(&self, job: &JobId, grace_ms: u64) -> Result<JobState, DriverError> {
