@@ -207,9 +207,8 @@ fn volume(command: &VolumeCommand) -> Option<Entry> {
     Some(match command {
         VolumeCommand::Delete(key) => of_volume("volume.delete", key),
         VolumeCommand::DeleteWithDeployment { tenant, deployment, force } => {
-            of("deployment.delete", (tenant, "deployments"), deployment)
-                .with_flag("volumes", true)
-                .with_flag("force", *force)
+            let entry = of("deployment.delete", (tenant, "deployments"), deployment);
+            entry.with_flag("volumes", true).with_flag("force", *force)
         }
         VolumeCommand::Restore(command) => return restore(command),
         VolumeCommand::Choose(key) => of_volume("volume.use", key),
