@@ -93,7 +93,9 @@ impl<D: Disk> AgentLoop<D> {
     /// Jobs that still run leave their logs later. Control repeats the order with each rejected session.
     async fn delete_logs_with_tenant(&self, orders: &v1::Orders) {
         let is_real = self.hello.borrow().profile.facts.forwards_logs();
-        if !(orders.tenant_deleted && is_real) {
+        // An outdated node does not know the tenants that came after it.
+        let is_current = orders.revision >= self.log.state().orders_revision().0;
+        if !(orders.tenant_deleted && is_current && is_real) {
             return;
         }
         let data = self.config.data.clone();

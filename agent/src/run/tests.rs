@@ -477,10 +477,10 @@ async fn logs_of_removed_jobs_go_with_their_tenant() {
         |own: &mut HelloInfo| crate::host::add_component(&mut own.profile.facts, kind, "", "");
     let logs = bench.folder.path().join("former-logs/shop.web.0");
     std::fs::create_dir_all(&logs).unwrap();
-    for (revision, tenant_deleted) in [(7, false), (8, true)] {
+    for (revision, tenant_deleted) in [(7, false), (6, true), (8, true)] {
         bench.core.hello.send_modify(add);
         let orders = v1::Orders { full: true, revision, tenant_deleted, ..Default::default() };
         bench.core.on_session_event(SessionEvent::Received(Message::Orders(orders))).await.unwrap();
-        assert_eq!(logs.exists(), !tenant_deleted);
+        assert_eq!(logs.exists(), revision < 8);
     }
 }
