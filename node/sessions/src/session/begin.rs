@@ -281,7 +281,12 @@ impl Session {
         let welcome = control_message::Message::Welcome(self.welcome(0));
         let (full, revision) = (true, revision.0);
         let ledger = &self.sessions.context().ledger;
-        let tenant_deleted = ledger.read(|state| super::orders::is_deleted(state, tenant));
+        // A tenant that is younger than the certificate has only the name of the host's. Certificates count whole seconds.
+        let joined_by = self.issued_at.plus_ms(1_000);
+        let tenant_deleted = ledger.read(|state| {
+            super::orders::is_deleted(state, tenant)
+                || state.tenants.get(tenant).is_some_and(|row| row.meta.created_at > joined_by)
+        });
         let orders = v1::Orders { full, revision, tenant_deleted, ..Default::default() };
         let keeps_nothing = [
             "HOST_DELETED",
