@@ -11,6 +11,8 @@ use model::{
 };
 use node_core::rows::HostKey;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use storage::lock;
 
 /// Most volumes in one proposal, which keeps the command below 1 MiB.
 const VOLUMES_AT_ONCE: usize = 256;
@@ -28,6 +30,9 @@ pub(super) struct ReportedVolumes {
     released: BTreeSet<VolumeKey>,
     /// Whether the state may lack some of `claims`.
     has_claim_news: bool,
+    /// The claims whose loss this session has seen in the state. A row beside other copies outlives the acceptance of
+    /// that loss, so the agent's next report must not lose it again.
+    lost_claims: Arc<Mutex<BTreeSet<VolumeKey>>>,
 }
 
 /// The name of a folder does not tell `+` from `/`.
@@ -48,8 +53,8 @@ impl ReportedVolumes {
 
     /// Takes the reports to propose them.
     pub(super) fn take(&mut self) -> Self {
-        let claims = self.claims.clone();
-        std::mem::replace(self, Self { claims, ..Self::default() })
+        let (claims, lost_claims) = (self.claims.clone(), self.lost_claims.clone());
+        std::mem::replace(self, Self { claims, lost_claims, ..Self::default() })
     }
 
     /// Compares the agent's claims with the state. Returns whether they have to be proposed.
@@ -108,14 +113,19 @@ impl ReportedVolumes {
         let (claims, released) =
             (std::mem::take(&mut self.claims), std::mem::take(&mut self.released));
         self.has_claim_news = false;
+        let lost = self.lost_claims.clone();
+        lock(&lost).retain(|key| !claims.contains_key(key));
+        let news = &missing - &*lock(&lost);
         self.propose_present(sessions, host).await;
         if let Some(all) = changed_files {
             propose_changed_files(sessions, host, all).await;
         }
-        propose_missing(sessions, host, &missing).await;
+        propose_missing(sessions, host, &news).await;
         // After the losses, because a claim may be the successor of a missing one.
         propose_claims(sessions, host, claims, released).await;
-        sessions.context().ledger.read(|state| missing.retain(|key| !is_lost_claim(state, key)));
+        sessions.context().ledger.read(|state| {
+            lock(&lost).extend(missing.extract_if(.., |key| is_lost_claim(state, key)));
+        });
         let names: Vec<String> = missing.iter().map(ToString::to_string).collect();
         (!names.is_empty()).then_some(v1::MissingTaken { names })
     }
@@ -152,11 +162,10 @@ impl ReportedVolumes {
 }
 
 /// Whether the agent has to go on missing a claim. Its chart keeps its order, so nothing else would keep the next
-/// installation from creating it empty. A row beside other copies outlives an accepted loss, and would be lost again.
+/// installation from creating it empty.
 fn is_lost_claim(state: &State, key: &VolumeKey) -> bool {
     key.id.claim().is_some()
         && state.volumes.get(key).is_some_and(|copy| copy.is_lost() && !copy.deleting)
-        && state.copies_of(key.clone()).count() == 1
 }
 
 /// The volumes whose deletion was requested, and that no job uses any more.
