@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{JobKey, Name, VolumeId, VolumeKey};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::super::release::HelmRelease;
 use super::super::workloads::{identity, number, text};
@@ -124,6 +124,15 @@ impl Chart {
         } else {
             workloads().any(|workload| needs(workload, claim)).then_some(Role::Foreign)
         }
+    }
+
+    /// Whether a claim that has vanished was that of a replica which a running stateful set no longer has.
+    pub(super) fn has_shed(&self, key: &VolumeKey, objects: &[Value]) -> bool {
+        let (namespace, name) = key.id.claim().unwrap_or_default();
+        let claim = json!({ "metadata": { "namespace": namespace, "name": name } });
+        let mut sets = objects.iter().filter(|object| self.release.has(object));
+        sets.any(|set| ordinal(set, &claim).is_some() && pods::replicas(set) > 0)
+            && self.is_without(&claim, objects)
     }
 
     /// Whether the installed release neither names nor mounts a claim.

@@ -376,7 +376,10 @@ impl Survey {
     fn note(&self, record: &mut Record) {
         let deleted = Stage::Uninstalled { delete_claims: true };
         let mut expected = std::mem::take(&mut record.present);
-        expected.retain(|key| self.chart_of(key).is_some_and(|chart| chart.stage == deleted));
+        expected.retain(|key| {
+            self.chart_of(key)
+                .is_some_and(|chart| chart.stage == deleted || chart.has_shed(key, &self.objects))
+        });
         expected.append(&mut record.operated);
         let claims = || self.found.iter().map(|found| &found.claim);
         let is_operated = |claim: &&Claim| claim.facts.obstacle == Some(ClaimObstacle::OfOperator);

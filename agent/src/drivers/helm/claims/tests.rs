@@ -81,6 +81,10 @@ fn only_fewer_replicas_leave_a_claim_of_a_stateful_set_unused() {
     assert_eq!(mark(&mut claim("data-db-old-1", ""), &db, &set), "");
     assert!(!db[0].is_without(&claim("data-db-0", ""), &set));
     assert!(db[0].is_without(&claim("data-db-1", ""), &set));
+    let [first, second] =
+        ["data-db-0", "data-db-1"].map(|name| volume_of(&db[0].key, &claim(name, "")));
+    assert!(db[0].has_shed(&second, &set) && !db[0].has_shed(&first, &set));
+    assert!(!db[0].has_shed(&second, &[]), "it has vanished with its workload");
 }
 
 #[test]
