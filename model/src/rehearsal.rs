@@ -133,6 +133,17 @@ pub struct Rehearsals {
     pub restore_passed_at: Option<Timestamp>,
     /// The revision of the open request for a drill, which is the id of its order.
     pub drill: Option<Revision>,
-    /// The same for a plan, with its version. The request has removed the result of the plan before.
-    pub plan: Option<Box<(Revision, RehearsedVersion)>>,
+    /// The same for a plan, with its version and its time. The request has removed the result of the plan before.
+    pub plan: Option<Box<(Revision, RehearsedVersion, Timestamp)>>,
+}
+
+impl Rehearsals {
+    /// The time after which nobody waits for the rehearsal of a plan.
+    const PLAN_MS: u64 = 6 * 3_600_000;
+
+    /// The request for a plan, unless it has expired.
+    pub fn open_plan(&self, now: Timestamp) -> Option<(Revision, &RehearsedVersion)> {
+        let (request, version, at) = self.plan.as_deref()?;
+        (now < at.plus_ms(Self::PLAN_MS)).then_some((*request, version))
+    }
 }

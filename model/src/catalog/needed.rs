@@ -228,7 +228,8 @@ impl State {
     fn add_needs_of_data(&self, tenant: &Name, needed: &mut Needed) {
         let mut unlisted = BTreeMap::new();
         for (key, record) in self.backups_of(tenant, None, None) {
-            for job in record.rehearsals.plan.iter().flat_map(|plan| &plan.1.jobs) {
+            let plan = record.rehearsals.open_plan(self.globals.time);
+            for job in plan.into_iter().flat_map(|(_, version)| &version.jobs) {
                 needed.add_workload(&job.workload);
                 job.migrations.iter().for_each(|step| needed.add_workload(&step.workload));
             }

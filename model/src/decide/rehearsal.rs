@@ -51,7 +51,7 @@ impl Decision<'_> {
             return Err(Code::NoRehearsal.reject(format!("{key} cannot be rehearsed: {obstacle}")));
         }
         if let Some(plan) = plan {
-            known.plan = Some(Box::new((self.context.revision, plan.clone())));
+            known.plan = Some(Box::new((self.context.revision, plan.clone(), self.context.time)));
             known.results.remove(&RehearsalKind::Plan);
         } else {
             // A second request must not begin the drill again.

@@ -96,7 +96,7 @@ impl State {
         let (id, due, subject) = match kind {
             RehearsalKind::Restore => self.next_drill(key).map(|(id, due)| (id, due, running()))?,
             RehearsalKind::Plan => {
-                let (request, version) = known?.plan.as_deref()?;
+                let (request, version) = known?.open_plan(self.globals.time)?;
                 (request.0, None, version.clone())
             }
             RehearsalKind::Update => {

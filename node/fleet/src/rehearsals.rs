@@ -66,7 +66,7 @@ impl FleetView<'_> {
         let known = record.map(|record| &record.rehearsals.0);
         let open = match kind {
             RehearsalKind::Restore => known?.drill.map(|request| request.0),
-            RehearsalKind::Plan => known?.plan.as_deref().map(|(request, _)| request.0),
+            RehearsalKind::Plan => known?.plan.as_deref().map(|(request, ..)| request.0),
             RehearsalKind::Update => state.rehearsal_order(key, kind).map(|order| order.id),
         };
         let (is_drill, is_update) = (kind == RehearsalKind::Restore, kind == RehearsalKind::Update);
@@ -75,6 +75,10 @@ impl FleetView<'_> {
         if let Some(id) = open {
             let message = state.host_rehearsal_obstacle(key, kind).unwrap_or_default().to_owned();
             let entry = request_entry(key, kind, Ok(id));
+            if kind == RehearsalKind::Plan && known?.open_plan(self.now).is_none() {
+                let message = "the request has expired".to_owned();
+                return Some(RehearsalEntry { id, ..request_entry(key, kind, Err(message)) });
+            }
             return Some(RehearsalEntry { message, passed_at, holds_rollout: is_update, ..entry });
         }
         let Some((result, time)) = known?.results.get(&kind) else {
