@@ -23,7 +23,7 @@ impl Workload {
         if self.driver != DriverKind::Container {
             return Some("it is no container");
         }
-        if network.is_none_or(|network| *network.host || *network.host_loopback) {
+        if network.is_none_or(|network| *network.host) {
             return Some("it uses the host's network");
         }
         if !self.process.devices.is_empty() {
