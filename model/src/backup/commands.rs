@@ -38,7 +38,8 @@ impl State {
         policy.checks.iter().find_map(|(name, check)| {
             let (row, wanted) = (self.deployment(tenant, name)?, &check.application);
             let mut all = self.workloads_of(tenant, name, row.workload_revision);
-            let runs = all.any(|(at, own)| at.3 == *wanted && own.rehearsal_obstacle().is_none());
+            let runs = all.any(|(at, _)| at.3 == *wanted)
+                && !self.never_rehearsed(tenant, row).contains_key(wanted);
             (!runs).then(|| format!("{name} has no application {wanted} that can be rehearsed, so its check never runs"))
         })
     }

@@ -93,12 +93,11 @@ impl Decision<'_> {
     ) -> CheckResult {
         let row = self.state.deployment(tenant, name).filter(|row| *row.spec.strategy.rehearse);
         let Some(row) = row else { return Ok(()) };
-        let all = self.state.workloads_of(tenant, name, row.workload_revision);
-        let stack = Vec::from_iter(all.map(|(at, workload)| (at.3.clone(), workload.clone())));
-        let left_out = self.state.left_out_of_rehearsals((tenant, name, None), &stack);
+        let all = self.state.workloads_of(tenant, name, row.workload_revision).count();
+        let left_out = self.state.never_rehearsed(tenant, row);
         let is_known = before.is_some_and(|before| *before.spec.strategy.rehearse)
             && row.revisions.iter().any(|earlier| earlier.spec.runs_like(&row.spec));
-        if left_out.len() < stack.len() || is_known {
+        if left_out.len() < all || is_known {
             return Ok(());
         }
         let rejection = Code::NoRehearsal.reject(reasons(&left_out)).at("spec.strategy.rehearse");

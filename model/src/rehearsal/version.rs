@@ -73,7 +73,7 @@ impl State {
     }
 
     /// The applications that cannot be rehearsed, on one cluster or on any.
-    pub fn left_out_of_rehearsals(
+    fn left_out_of_rehearsals(
         &self,
         at: (&Name, &Name, Option<&Name>),
         stack: &Stack,
@@ -104,6 +104,13 @@ impl State {
             left_out.insert(name, text);
         }
         left_out
+    }
+
+    /// The applications of a deployment's newest spec that no cluster rehearses, each with the reason.
+    pub fn never_rehearsed(&self, tenant: &Name, row: &Deployment) -> BTreeMap<Name, String> {
+        let all = self.workloads_of(tenant, &row.meta.name, row.workload_revision);
+        let stack = Vec::from_iter(all.map(|(at, workload)| (at.3.clone(), workload.clone())));
+        self.left_out_of_rehearsals((tenant, &row.meta.name, None), &stack)
     }
 
     /// The jobs of an application on a host. One that has no host yet goes to its data, or else to the other jobs.

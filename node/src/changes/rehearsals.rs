@@ -43,10 +43,8 @@ pub(super) fn warnings(trial: &DryRun, is_rehearsed: bool) -> Vec<v1::Warning> {
     let state = trial.so_far();
     let warning = |(tenant, name): (&Name, &Name)| {
         let row = state.deployment(tenant, name)?;
-        let all = state.workloads_of(tenant, name, row.workload_revision);
-        let all = all.filter(|_| is_rehearsed || *row.spec.strategy.rehearse);
-        let stack = Vec::from_iter(all.map(|(at, workload)| (at.3.clone(), workload.clone())));
-        let left_out = state.left_out_of_rehearsals((tenant, name, None), &stack);
+        let is_asked = is_rehearsed || *row.spec.strategy.rehearse;
+        let left_out = is_asked.then(|| state.never_rehearsed(tenant, row))?;
         let named = Vec::from_iter(left_out.iter().map(|(own, why)| format!("{own} ({why})")));
         (!named.is_empty()).then(|| v1::Warning {
             resource: format!("tenants/{tenant}/deployments/{name}"),
