@@ -69,7 +69,7 @@ impl State {
                 RehearsalOutcome::Inconclusive => "is inconclusive",
             };
             return Err(format!(
-                "cluster {cluster}: the rehearsal on host {host} {verdict}: {}; see `muster logs {name} --rehearsal`",
+                "cluster {cluster}: the rehearsal on host {host} {verdict}: {}",
                 result.message
             ));
         }

@@ -216,7 +216,10 @@ impl<'a> FleetView<'a> {
             RolloutPhase::Paused if self.state.failed_rehearsal(self.tenant, row).is_some() => {
                 let title = format!("A rehearsal holds the update of {name} to {version}");
                 let remedy = format!("Deploy a correction, or run `muster rollout resume {name}`");
-                let text = format!("{remedy} to rehearse again. Cause: {}", rollout.reason);
+                let text = format!(
+                    "{remedy} to rehearse again. See `muster logs {name} --rehearsal`. Cause: {}",
+                    rollout.reason
+                );
                 Some(("paused", Health::Degraded, title, text))
             }
             RolloutPhase::Paused => {
