@@ -6,14 +6,17 @@ use std::sync::Arc;
 use model::{BackupCause, BackupOrder, Name, Revision, VolumeKey};
 use storage::Disk;
 
-use super::{Chosen, Downloads, load_program};
+use super::load_program;
 use crate::backups::{
-    BackupError, BackupHost, BackupParts, BackupRunner, ClosingRecord, JobProgram, LocalBackups,
-    PlaceRequest, VolumeFilter, journal::Key, operations::not_found,
+    BackupError, BackupHost, BackupParts, BackupRunner, ClosingRecord, JobProgram, LocalArchive,
+    LocalBackups, PlaceRequest, VolumeFilter, journal::Key, operations::not_found,
 };
 
 /// A dump up to this size is read, because it may have only white space.
 const BLANK_BYTES_MAX: u64 = 4 << 10;
+
+/// The id of a backup, its record, and the order for its repository.
+type Chosen = (String, ClosingRecord, BackupOrder);
 
 /// The way to the newest backup of a deployment's data on this host.
 pub(crate) struct Drill {
@@ -53,7 +56,7 @@ impl<D: Disk> BackupRunner<D> {
 impl Drill {
     /// The id of the backup; empty until one is found.
     pub(crate) fn backup(&self) -> String {
-        self.chosen.as_ref().map(|chosen| chosen.id.clone()).unwrap_or_default()
+        self.chosen.as_ref().map(|(id, ..)| id.clone()).unwrap_or_default()
     }
 
     /// Downloads and checks the wanted volumes and the dump, and puts the volumes in place. Each call uses the same backup.
@@ -74,10 +77,10 @@ impl Drill {
             Some(chosen) => chosen,
             None => Box::pin(self.choose()).await.map_err(|error| host.cleaned(&error))?,
         };
-        let mut chosen = self.chosen.insert(chosen).clone();
-        let with_dump = load_program(&self.policy, &chosen.record.clone().for_restore(true));
-        let spare = with_dump.ok().filter(|_| chosen.record.spare_dump.is_some());
-        chosen.record = chosen.record.for_restore(uses_dump);
+        let (id, record, source) = self.chosen.insert(chosen).clone();
+        let with_dump = load_program(&self.policy, &record.clone().for_restore(true));
+        let spare = with_dump.ok().filter(|_| record.spare_dump.is_some());
+        let chosen = (id, record.for_restore(uses_dump), source);
         let filled = Box::pin(host.fill(&self.policy, chosen, is_wanted)).await;
         let spare_dump = spare.and_then(|program| program.application);
         Ok(Restored { spare_dump, ..filled.map_err(|error| host.cleaned(&error))? })
@@ -91,10 +94,7 @@ impl Drill {
             };
             id == self.known || is_present && is_later
         };
-        let found = self.host.find_backup(&self.policy, fits).await?;
-        let (id, record, source) = found.ok_or_else(|| not_found(&self.known))?;
-        let retired = Some(source.repository).filter(|address| *address != self.policy.repository);
-        Ok(Chosen { id, record, retired: retired.into() })
+        self.host.find_backup(&self.policy, fits).await?.ok_or_else(|| not_found(&self.known))
     }
 }
 
@@ -102,32 +102,33 @@ impl BackupHost {
     async fn fill(
         &self,
         policy: &BackupOrder,
-        mut chosen: Chosen,
+        (id, record, source): Chosen,
         is_wanted: VolumeFilter,
     ) -> Result<Restored, BackupError> {
-        let record = chosen.record.clone();
-        chosen.record.files.retain(|_, archive| {
+        let mut files = record.files.clone();
+        files.retain(|_, archive| {
             let Some(name) = &mut archive.volume else { return true };
             let here = self.name_here(&record, name).unwrap_or_default();
             *name = format!("{}/{}/{here}", policy.deployment, policy.cluster);
             VolumeKey::parse(&self.tenant, name, &self.name).is_some_and(|key| is_wanted(&key.id))
         });
-        let files = &chosen.record.files;
         if files.is_empty() {
             let message = "the backup has only data of applications that are left out";
             return Err(BackupError::new(BackupCause::NoVolumes, message));
         } else if files.values().all(|archive| archive.is_empty) {
             return Err(BackupError::new(BackupCause::Damaged, "its volumes have no files"));
         }
-        let (set, local) = ("drill".to_owned(), &self.parts.local);
-        let folder = local.stage(&set, chosen.record.size_bytes()).await?;
-        let mut downloads = Downloads { set, folder, archives: Vec::new() };
-        while downloads.archives.len() < files.len() {
-            let next = self.download_next(policy, &chosen, &downloads).await?;
-            downloads.archives.extend(next);
+        // No job waits for this data, so the policy's rate applies.
+        let (access, local) = (self.access(&source).await?, &self.parts.local);
+        let bytes = files.values().map(|archive| archive.bytes).fold(0, u64::saturating_add);
+        let (folder, mut all) = (local.stage("drill", bytes).await?, Vec::new());
+        for (file, archive) in files {
+            let path = folder.join(all.len().to_string());
+            while !self.download(&access, &id, &file, &archive, Some(&path)).await? {}
+            all.push(LocalArchive { archive, path, live: None.into() });
         }
         let (dumps, archives): (Vec<_>, Vec<_>) =
-            downloads.archives.into_iter().partition(|own| own.archive.volume.is_none());
+            all.into_iter().partition(|own| own.archive.volume.is_none());
         let mut dump = None;
         if let Some(server) = record.dump_application.clone() {
             let file = dumps.first().filter(|own| {
