@@ -139,11 +139,15 @@ impl RehearsalRunner {
 
     /// Waits for the end of the work, if there is any.
     pub(crate) async fn finished(&mut self) -> Option<()> {
-        let result = self.work.join_next().await?.ok().flatten();
+        let ended = self.work.join_next().await?;
+        if ended.is_err() && self.running.is_some() {
+            self.open(self.scratch.clone());
+        }
         if let Some((order, _)) = self.running.take()
             && let Some(open) = self.open.iter_mut().find(|open| is_same(&open.order, &order))
         {
-            open.result = result;
+            let flaw = Flaw::of_host("the agent had an internal error; see its log");
+            open.result = ended.unwrap_or_else(|_| Some(result_of(&order, Some(flaw))));
         }
         Some(())
     }
