@@ -110,13 +110,14 @@ impl Stack {
     /// Runs the units at these positions until all have settled.
     pub(super) async fn settle(&mut self, chosen: &[usize]) -> Result<(), Flaw> {
         let (mut well_at, mut strikes) = (BTreeMap::new(), vec![0; self.units.len()]);
-        let (mut patient_until, first) = (Instant::now(), chosen.first().copied().unwrap_or(0));
+        let patience = chosen.first().map_or(Duration::ZERO, |at| self.units[*at].limit / 2);
+        let mut patient_until = Instant::now() + patience;
         loop {
             for &at in chosen {
                 let now = Instant::now();
                 if self.units[at].may_start(&self.units, now, now < patient_until) {
                     if self.units[at].state == State::Waiting {
-                        patient_until = now + self.units[first].limit / 2;
+                        patient_until = now + patience;
                     }
                     self.start(at).await?;
                 }

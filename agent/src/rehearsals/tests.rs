@@ -68,6 +68,18 @@ fn migration_runs_once_after_the_database_and_before_all_replicas() {
 }
 
 #[test]
+fn one_shot_service_waits_for_a_database_that_it_does_not_name() {
+    let mut jobs = vec![job("migrate", 0), job("db", 0), job("web", 0)];
+    let needs = &mut Arc::make_mut(&mut jobs[2].workload).process.depends_on;
+    needs.insert(Name::new("migrate").unwrap(), model::StartCondition::Completed);
+    let version = RehearsedVersion { jobs, ..RehearsedVersion::default() };
+    let (mut units, now) = (units_of(&version, Duration::from_secs(60)), Instant::now());
+    assert!(!units[0].may_start(&units, now, true));
+    units[1].state = State::Ready(now);
+    assert!(units[0].may_start(&units, now + STABLE, true));
+}
+
+#[test]
 fn failure_counts_only_if_the_earlier_version_passes() {
     let failed = || Flaw::new("web ended with code 1".to_owned(), b"duplicate key");
     assert!(!compared(failed(), Ok(())).is_of_host);

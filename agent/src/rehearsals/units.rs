@@ -157,7 +157,7 @@ impl Unit {
         self.crashes == 0 && self.state != State::Waiting && !is_healthy && !self.is_settled(now)
     }
 
-    /// Whether it may start now. A migration has one attempt, so while `is_patient` it waits for all that are coming up.
+    /// Whether it may start now. While `is_patient`, one that must complete waits for all that are coming up.
     pub(super) fn may_start(&self, all: &[Self], now: Instant, is_patient: bool) -> bool {
         let is_met = |(at, condition): &(usize, StartCondition)| match all[*at].state {
             State::Completed => true,
@@ -166,9 +166,9 @@ impl Unit {
             State::Waiting | State::Down(_) => false,
         };
         let is_due = |unit: &Self| unit.state == State::Waiting && unit.needs.iter().all(is_met);
-        let is_ahead = |own: &Self| own.is_coming_up(now) || own.key == own.job && is_due(own);
+        let is_ahead = |own: &Self| own.is_coming_up(now) || !own.must_complete && is_due(own);
         match self.state {
-            State::Waiting if self.key == self.job || !is_patient => is_due(self),
+            State::Waiting if !self.must_complete || !is_patient => is_due(self),
             State::Waiting => is_due(self) && !all.iter().any(is_ahead),
             State::Down(until) => now >= until,
             State::Unready | State::Ready(_) | State::Completed => false,
