@@ -1,8 +1,11 @@
 //! Carries out one order: puts the data into the scratch folder, runs a version on it, and gives the verdict.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
+use guard::layout::{NAMED, notes_beside};
 use model::retry::Backoff;
 use model::{
     BackupCause, RehearsalKind, RehearsalOrder, RehearsalOutcome, RehearsalResult,
@@ -22,6 +25,8 @@ use crate::backups::{
 use crate::driver::Driver;
 use crate::drivers::guarded::GuardedDriver;
 use crate::executor::Executor;
+use crate::host_files::blocking;
+use crate::volumes::layout;
 
 /// The jobs end this long after their agent.
 const LEASE_MS: u64 = 30_000;
@@ -258,5 +263,24 @@ async fn copy(
     };
     let (revision, emptied) = (Revision(1), Vec::new());
     let request = PlaceRequest { owner, revision, archives, emptied, overwrite: false };
-    to.place(&request).await.map(|()| request.archives.len())
+    to.place(&request).await?;
+    let DataOwner { tenant, deployment, cluster } = &request.owner;
+    let [from, to] = [live, to]
+        .map(|own| layout::cluster(own.store.root(), [tenant, deployment, cluster]).join(NAMED));
+    blocking(move || copy_notes(&from, &to)).await?;
+    Ok(request.archives.len())
+}
+
+/// Gives named volumes their records of shipped files. Without one, the files that a version drops would stay.
+fn copy_notes(from: &Path, to: &Path) -> io::Result<()> {
+    let entries = fs::read_dir(to).into_iter().flatten().flatten();
+    for volume in Vec::from_iter(entries.filter(|own| own.path().is_dir())) {
+        let [old, new] = [from, to].map(|all| notes_beside(&all.join(volume.file_name())));
+        let notes = fs::read_dir(old).into_iter().flatten().flatten();
+        for note in notes.filter(|note| note.path().extension().is_some_and(|end| end == "json")) {
+            fs::create_dir_all(&new)?;
+            fs::copy(note.path(), new.join(note.file_name()))?;
+        }
+    }
+    Ok(())
 }
