@@ -110,7 +110,9 @@ impl Stack {
     /// Runs the units at these positions until all have settled.
     pub(super) async fn settle(&mut self, chosen: &[usize]) -> Result<(), Flaw> {
         let (mut well_at, mut strikes) = (BTreeMap::new(), vec![0; self.units.len()]);
-        let patience = chosen.first().map_or(Duration::ZERO, |at| self.units[*at].limit / 2);
+        // It would be in vain to wait for units that are not chosen.
+        let first = self.units.first().filter(|_| chosen.len() == self.units.len());
+        let patience = first.map_or(Duration::ZERO, |unit| unit.limit / 2);
         let mut patient_until = Instant::now() + patience;
         loop {
             for &at in chosen {
