@@ -10,8 +10,9 @@ use api::{
     v1,
 };
 use model::{
-    BackupCommand, BackupKey, BackupOrder, BackupReport, Caller, Command, Name, RehearsalKind,
-    RehearsalOrder, RehearsalResult, Reply, State, VolumeCommand, limits::HOST_VOLUMES_MAX,
+    BackupCommand, BackupKey, BackupOrder, BackupReport, Caller, Command, Maintenance, Name,
+    RehearsalKind, RehearsalOrder, RehearsalResult, Reply, State, Timestamp, VolumeCommand,
+    limits::HOST_VOLUMES_MAX,
 };
 use node_core::rows::HostKey;
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ pub(super) struct SessionBackups {
     /// The results that the state lacks, and whether each is to be proposed. The agent sends a result only once, so one
     /// stays while its order is away, such as during a pause.
     results: BTreeMap<(BackupKey, RehearsalKind), (RehearsalResult, bool)>,
+    /// Whether the host has an open plan. A freeze begins and ends without a change of any row.
+    pub(super) has_plan: bool,
 }
 
 impl SessionBackups {
@@ -80,6 +83,29 @@ impl SessionBackups {
         let report = BackupCommand::Report(Box::new(report));
         Some(Command::Volume(Box::new(VolumeCommand::Backup(key, report))))
     }
+}
+
+/// Whether a host has been asked to rehearse a plan, also if a freeze holds that.
+pub(super) fn has_plan(state: &State, (tenant, host): &HostKey) -> bool {
+    let Some(cluster) = state.cluster_of(tenant, host) else { return false };
+    state.deployments_on(tenant, cluster).any(|deployment| {
+        let (deployment, cluster) = (deployment.clone(), cluster.clone());
+        let key = BackupKey { tenant: tenant.clone(), deployment, cluster, host: host.clone() };
+        let record = state.backups.get(&key);
+        record.is_some_and(|record| record.rehearsals.open_plan(state.globals.time).is_some())
+    })
+}
+
+/// The orders of a host for rehearsals. The time of a quiet state may be from before a freeze.
+pub(super) fn rehearsals(
+    state: &State,
+    (tenant, host): &HostKey,
+    now: Timestamp,
+) -> Vec<RehearsalOrder> {
+    let is_frozen = || Maintenance::new(state, tenant, state.time_at(now)).is_frozen(host);
+    let mut all = state.rehearsal_orders(tenant, host);
+    all.retain(|order| order.kind != RehearsalKind::Plan || !is_frozen());
+    all
 }
 
 impl Session {

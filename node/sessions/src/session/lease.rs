@@ -15,7 +15,7 @@ impl Session {
         self.keep_usage(renew);
         self.confirm();
         // A stop of the deployment ends such a wait without a change of the job.
-        if self.has_deferrable_stop() {
+        if self.has_deferrable_stop() || self.backups.has_plan {
             self.send_orders(false).await?;
         }
         self.send_peers().await

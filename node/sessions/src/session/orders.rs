@@ -57,6 +57,7 @@ impl Session {
     pub(super) async fn send_orders(&mut self, full: bool) -> Result<(), AgentGone> {
         let ledger = &self.sessions.context().ledger;
         let has_results = ledger.read(|state| self.backups.compare_results(state));
+        self.backups.has_plan = ledger.read(|state| super::backups::has_plan(state, &self.host));
         if ledger.read(|state| self.volumes.compare_claims(state)) || has_results {
             self.propose_next();
         }
@@ -112,8 +113,11 @@ impl Session {
             )
         };
         let rehearses = state.host(tenant, host).is_some_and(|row| row.agent.feature_level >= 18);
-        let rehearsals =
-            if rehearses && !is_held { state.rehearsal_orders(tenant, host) } else { Vec::new() };
+        let rehearsals = if rehearses && !is_held {
+            super::backups::rehearsals(state, &self.host, now)
+        } else {
+            Vec::new()
+        };
         let others = secrets::other_workloads(&tasks, &rehearsals);
         let mut secrets = secrets::named_by(state, &self.host, &orders, &others);
         secrets::add_of_backups(state, tenant, &backups, &mut secrets);
