@@ -13,8 +13,8 @@ use api::{
 use consensus::Ledger;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{
-    BackupCommand, BackupKey, Command, Contact, Key, Name, RehearsalKind, Rejection, State,
-    VolumeCommand, rejection::Code,
+    BackupCommand, BackupKey, BackupRecord, Command, Contact, Key, Name, RehearsalKind, Rejection,
+    State, VolumeCommand, rejection::Code,
 };
 use node_core::{
     access::AuthorizedCall,
@@ -215,6 +215,10 @@ impl Service for Backups {
     }
 }
 
+fn has_more_than_rehearsals(record: &BackupRecord) -> bool {
+    *record != BackupRecord { rehearsals: record.rehearsals.clone(), ..Default::default() }
+}
+
 /// The copies from before updates that these hosts have reported.
 fn update_copies(state: &State, keys: &[BackupKey]) -> Vec<v1::VolumeBackup> {
     let mut all = Vec::new();
@@ -266,6 +270,7 @@ impl Backups {
             let mut keys: Vec<BackupKey> = if records {
                 state
                     .backups_of(&tenant, Some(&deployment), None)
+                    .filter(|(_, record)| has_more_than_rehearsals(record))
                     .map(|(key, _)| key.clone())
                     .collect()
             } else {

@@ -63,6 +63,10 @@ async fn rehearsed_plan_stores_only_its_requests() {
     let all = v1::ListRehearsalsRequest { tenant: "acme".into(), ..Default::default() };
     let listed = BackupsClient::new(node.client(Some(operator("ann")))).list_rehearsals(all).await;
     assert_eq!(listed.unwrap().into_inner().rehearsals, sites[..1]);
+    let resource = "tenants/acme/deployments/stack".to_owned();
+    let record = v1::BackupsRequest { resource, ..Default::default() };
+    let forgotten = BackupsClient::new(node.client(Some(operator("ann")))).forget(record).await;
+    assert!(forgotten.unwrap_err().message().contains("no backup of stack is known"));
 }
 
 #[tokio::test]
