@@ -166,9 +166,10 @@ impl ChangeApplier {
         for tenant in &tenants {
             call.require(&self.context, rule, Some(tenant)).await?;
         }
-        if !options.validate_only || tenants.len() > 1 {
+        if !options.validate_only || tenants.len() != 1 {
             let message = "rehearse applies to a plan with the deployments of one tenant";
-            let remedy = "set validate_only, and send one request for each tenant";
+            let remedy =
+                "set validate_only, and send the deployments of each tenant in one request";
             return Err(rejected(bad_field("rehearse", message, remedy)));
         }
         options.rehearse = true;
