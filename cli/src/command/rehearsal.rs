@@ -27,8 +27,19 @@ const COLUMNS: [Column; 8] = [
     column("STATE", |row| word(&row["state"]).replace('_', " ")),
     column("AGE", |row| age(&row["time"])),
     column("LAST PASS", |row| age(&row["passed_at"])),
-    column("STATUS", |row| word(&row["message"])),
+    column("STATUS", status),
 ];
+
+/// A pass says nothing about the applications that were left out.
+fn status(row: &serde_json::Value) -> String {
+    let left_out = row["left_out"].as_object().into_iter().flat_map(|all| all.keys());
+    let names = Vec::from_iter(left_out.map(String::as_str)).join(", ");
+    if row["state"] == "passed" && !names.is_empty() {
+        format!("without {names}")
+    } else {
+        word(&row["message"])
+    }
+}
 
 async fn list(
     session: &Session,
