@@ -33,6 +33,7 @@ mod observe;
 mod pins;
 mod pod_images;
 mod readers;
+mod rehearsals;
 mod release;
 mod remote;
 mod replace;
