@@ -13,7 +13,7 @@ from . import cgroups, rules
 from .cli import Answer
 from .fleet import LOST_AFTER, Fleet
 from .intent import SITES, Intent
-from .machine import Machine
+from .machine import REHEARSAL, Machine
 from .rules import Report, Sight
 from .site import Site
 from .stack import ADDRESSES
@@ -190,4 +190,5 @@ class Judge:
             found += map(str, cgroups.find(f"{host.cgroup}/*/"))
             found += map(str, Path(host.data).glob("jobs/*"))
             found += map(str, Path(host.data).glob("data/+moves/*"))
+            found += map(str, Path(host.data).glob(f"data/{REHEARSAL}"))
         return ", ".join(found)

@@ -17,6 +17,8 @@ from . import cgroups
 from .waiting import PATIENCE, until
 
 DISK_SIZE = "4G"
+REHEARSAL = "+rehearsal"
+"""The folder of rehearsals, beside those of the tenants' volumes."""
 
 PORT_HOLDER = """
 import select, socket, sys
@@ -171,10 +173,11 @@ class Machine:
         return [process for process in self.processes("--data") if {"serve", "agent"} & set(process.words())][:1]
 
     def containers(self) -> list[str]:
-        """The services that really run: one for each PID namespace with a variable SERVICE."""
+        """The services that really run: one for each PID namespace with a variable SERVICE, except those of a rehearsal."""
         found = {}
         for process in self.processes():
-            if service := ("\0" + process.read("environ")).partition("\0SERVICE=")[2].partition("\0")[0]:
+            service = ("\0" + process.read("environ")).partition("\0SERVICE=")[2].partition("\0")[0]
+            if service and REHEARSAL not in process.read("mountinfo"):
                 with suppress(OSError):
                     found[os.readlink(process.folder / "ns/pid")] = service
         return sorted(found.values())

@@ -11,8 +11,7 @@ from .waiting import until
 def pin(soak: Soak, site: str, edits: str, how: str) -> None:
     """A pinned site gets a secret, but no update. The step ends with the unpin, so the other steps know no pins."""
     intent, others = soak.intent, [name for name in SITES if name != site]
-    is_calm = not (intent.may_fail() or intent.is_frozen or intent.is_paused or intent.has_canary)
-    if not is_calm or not soak.fleet.is_upgraded() or any(intent.should_run(name) != {True} for name in SITES):
+    if not soak.is_calm():
         return
     first = soak.next_stack("none", "good")
     if soak.deploy(first, "wait").code != 0 or how == "back" and soak.deploy(soak.next_stack("none", "good"), "wait").code != 0:

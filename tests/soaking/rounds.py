@@ -2,13 +2,13 @@
 
 from threading import Thread
 
-from . import configs, faults, holds, moves, pins, recoveries, steps
+from . import configs, faults, holds, moves, pins, recoveries, rehearsals, steps
 from .intent import SITES
 from .plan import action_of
 from .soak import Soak
-from .waiting import eventually, say, until
+from .waiting import PATIENCE, eventually, say, until
 
-STEP_MODULES = (steps, recoveries, moves, faults, holds, pins, configs)
+STEP_MODULES = (steps, recoveries, moves, faults, holds, pins, configs, rehearsals)
 """Importing a module adds its steps."""
 
 
@@ -109,6 +109,8 @@ def repair(soak: Soak) -> bool:
     if any(problem.startswith("backuppolicies/") for problem in judge.report().other_problems):
         for name in SITES:
             recoveries.backup(soak, name)
+    if any("/drill-" in problem for problem in judge.report().other_problems):
+        ann.run("backup rehearse shop", PATIENCE)
     # A host counts as flapping for a while after its last return, and no command ends that.
     intent.excused &= {"hosts/flapping"}
     return judge.check_rest("no-recovery")

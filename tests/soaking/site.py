@@ -6,7 +6,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException
 
-from .machine import Machine
+from .machine import REHEARSAL, Machine
 from .rules import Page, Sight
 from .stack import PORTS
 
@@ -59,7 +59,7 @@ class Site:
 
     def copies(self) -> list[str]:
         """The store's file in each volume on the site's disks."""
-        return [file.read_text(errors="replace") for host in self.hosts for file in host.data.glob("data/**/numbers")]
+        return [file.read_text(errors="replace") for host in self.hosts for file in host.data.glob("data/**/numbers") if REHEARSAL not in file.parts]
 
     def look(self) -> Sight:
         containers = sorted(name for host in self.hosts for name in host.containers() if name != "solo")

@@ -50,6 +50,12 @@ class Soak:
         self.judge.interrupted.update(sites)
         self.intent.excused |= {"tasks/", "backuppolicies/"}
 
+    def is_calm(self) -> bool:
+        """Whether all sites should run, and nothing fails or holds an update."""
+        intent = self.intent
+        is_held_up = intent.may_fail() or intent.is_frozen or intent.is_paused or intent.has_canary
+        return not is_held_up and self.fleet.is_upgraded() and all(intent.should_run(site) == {True} for site in SITES)
+
     def seconds(self, wait: str) -> int:
         """The limit of `--wait`. It is short where the change probably cannot finish."""
         is_held_up = self.intent.is_frozen or self.intent.is_paused

@@ -114,7 +114,7 @@ class Rules(unittest.TestCase):
             dice = random.Random(seed)
             plain = [plan.draw_round(dice) for _ in range(20)]
             drawn = list(itertools.islice(run.draw_rounds(seed, []), 20))
-            extras = ("move:", "leave:", "prune", "canary:", "sale:", "late_crash", "pin:", "configure:")
+            extras = ("move:", "leave:", "prune", "canary:", "sale:", "late_crash", "pin:", "configure:", "drill:", "rehearse:")
             self.assertEqual([[text for text in steps if not text.startswith(extras)] for steps in drawn], plain)
             self.assertEqual(drawn == plain, seed != 2)
 
