@@ -19,7 +19,7 @@ nav:
        tasks.md, databases.md]
   - Operate:
       [cluster.md, onboarding.md, host-configuration.md, network-access.md, infrastructure.md, peers.md, kubernetes.md, proxies.md, remote-access.md,
-       backups.md, upgrades.md, recovery.md, what-if.md]
+       backups.md, rehearsals.md, upgrades.md, recovery.md, what-if.md]
   - Monitor: [troubleshooting.md, doctor.md, logs.md, log-sinks.md, usage.md, alerting.md, history.md, monitoring.md]
   - Secure: [roles.md, sign-on.md, audit.md, signatures.md, theft.md]
   - Publish: [images.md, building.md, registry.md, npm.md, catalog.md, releases.md]
