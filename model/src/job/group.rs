@@ -215,7 +215,14 @@ impl<'a> Group<'a> {
             if missing.is_some_and(|missing| missing.host.is_some()) {
                 return Err(misfit(Obstacle::ValueMissing));
             }
-            binding::is_usable(state, key, workload, host).map_err(misfit)?;
+            // The clients of a server wait for its dump, which it can load only once it runs.
+            let awaits_load = key != self.key
+                && !state.is_before(18)
+                && (state.restore_obstacle(key, workload, Some(host)))
+                    .is_some_and(|set| set.restore.step == crate::RestoreStep::Load);
+            if !awaits_load {
+                binding::is_usable(state, key, workload, host).map_err(misfit)?;
+            }
             let fixed = workload.serving.ports.iter();
             let mut fixed = fixed.filter_map(|(name, number)| Some((name, (*number)?)));
             if !fixed.all(|(name, number)| sockets.insert(&workload.process, name, number))

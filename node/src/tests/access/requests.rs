@@ -49,31 +49,7 @@ pub(super) async fn call(
             ask!(channel, audit_client::AuditClient.list(asked))
         }
         "Volumes" => volumes(path, channel).await,
-        "Backups" => {
-            let resource = "tenants/acme/deployments/d1".to_owned();
-            let asked = v1::BackupsRequest { resource, ..Default::default() };
-            let all = v1::ListBackupsRequest { tenant: "acme".into(), ..Default::default() };
-            match path.rsplit('/').next().unwrap() {
-                "List" => ask!(channel, backups_client::BackupsClient.list(all)),
-                "Run" => ask!(channel, backups_client::BackupsClient.run(asked)),
-                "Verify" => ask!(channel, backups_client::BackupsClient.verify(asked)),
-                "RehearseBackup" => {
-                    ask!(channel, backups_client::BackupsClient.rehearse_backup(asked))
-                }
-                "ListRehearsals" => {
-                    let all =
-                        v1::ListRehearsalsRequest { tenant: all.tenant, ..Default::default() };
-                    ask!(channel, backups_client::BackupsClient.list_rehearsals(all))
-                }
-                "Retire" => {
-                    let resource = "tenants/acme/clusters/c1".to_owned();
-                    let asked = v1::RetireRepositoryRequest { resource, ..Default::default() };
-                    ask!(channel, backups_client::BackupsClient.retire(asked))
-                }
-                "Forget" => ask!(channel, backups_client::BackupsClient.forget(asked)),
-                _ => ask!(channel, backups_client::BackupsClient.history(asked)),
-            }
-        }
+        "Backups" => backups(path, channel).await,
         "Tasks" | "Databases" => content::tasks(path, channel).await,
         "Programs" => content::programs(path, channel).await,
         "Notifiers" => content::notifiers(channel).await,
@@ -88,6 +64,31 @@ pub(super) async fn call(
         "Exec" if !path.ends_with("Run") => forwards(path, channel).await,
         "Apply" | "Watch" | "Agents" | "Logs" | "Exec" => streams(path, channel, new).await,
         _ => peers(path, channel).await,
+    }
+}
+
+async fn backups(path: &str, channel: Channel) -> Result<(), Status> {
+    let resource = "tenants/acme/deployments/d1".to_owned();
+    let asked = v1::BackupsRequest { resource, ..Default::default() };
+    let all = v1::ListBackupsRequest { tenant: "acme".into(), ..Default::default() };
+    match path.rsplit('/').next().unwrap() {
+        "List" => ask!(channel, backups_client::BackupsClient.list(all)),
+        "Run" => ask!(channel, backups_client::BackupsClient.run(asked)),
+        "Verify" => ask!(channel, backups_client::BackupsClient.verify(asked)),
+        "RehearseBackup" => {
+            ask!(channel, backups_client::BackupsClient.rehearse_backup(asked))
+        }
+        "ListRehearsals" => {
+            let all = v1::ListRehearsalsRequest { tenant: all.tenant, ..Default::default() };
+            ask!(channel, backups_client::BackupsClient.list_rehearsals(all))
+        }
+        "Retire" => {
+            let resource = "tenants/acme/clusters/c1".to_owned();
+            let asked = v1::RetireRepositoryRequest { resource, ..Default::default() };
+            ask!(channel, backups_client::BackupsClient.retire(asked))
+        }
+        "Forget" => ask!(channel, backups_client::BackupsClient.forget(asked)),
+        _ => ask!(channel, backups_client::BackupsClient.history(asked)),
     }
 }
 
