@@ -127,6 +127,8 @@ pub(crate) struct BackupRunner<D: Disk> {
     copying: BTreeMap<Key, before_update::CopyWork>,
     /// Whether copies from before updates have to give their room back.
     lacks_room: bool,
+    /// Whether a rehearsal has files on the disk.
+    is_crowded: bool,
     /// The jobs as of the last plan.
     users: BTreeMap<Key, DataUsers>,
     tasks: JoinSet<Finished>,
@@ -163,6 +165,7 @@ impl<D: Disk> BackupRunner<D> {
             restores: BTreeMap::new(),
             copying: BTreeMap::new(),
             lacks_room: false,
+            is_crowded: false,
             users: BTreeMap::new(),
             tasks: JoinSet::new(),
             task_number: 0,

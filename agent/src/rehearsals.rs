@@ -1,8 +1,8 @@
 //! Runs a deployment on a copy of its data, in a closed network beside the live jobs.
 //!
 //! This file chooses the next order and keeps the results. `trial` carries one order out in the folder of `scratch`,
-//! where `stack` runs the jobs and migrations that `units` describes. Nothing is stored, so an interrupted rehearsal
-//! begins again.
+//! where `stack` runs the jobs and migrations that `units` describes. An interrupted rehearsal
+//! begins again, and a mark in the folder limits how often.
 
 mod scratch;
 mod stack;
@@ -12,7 +12,6 @@ mod trial;
 mod units;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::schedule::CronSchedule;
 use api::v1::agent_message::Message;
@@ -28,9 +27,6 @@ use crate::backups::Drill;
 use crate::control::{OutboundQueues, message};
 use crate::executor::Executor;
 
-/// The pause after an agent has ended during a rehearsal, which may have been the cause.
-const AFTER_CRASH: Duration = Duration::from_secs(15);
-
 struct OpenOrder {
     order: Arc<RehearsalOrder>,
     /// `None` if its schedule has no further time.
@@ -45,6 +41,7 @@ struct OpenOrder {
 pub(crate) struct RehearsalRunner {
     /// `None` on a host without guards.
     scratch: Option<Arc<Scratch>>,
+    found_mark: String,
     open: Vec<OpenOrder>,
     /// Dropping the sender ends the rehearsal. Its task stays in `work` until all is deleted.
     running: Option<(Arc<RehearsalOrder>, oneshot::Sender<()>)>,
@@ -70,9 +67,9 @@ impl RehearsalRunner {
     pub(crate) fn open(&mut self, scratch: Option<Arc<Scratch>>) {
         self.scratch = scratch;
         let Some(scratch) = self.scratch.clone().filter(|scratch| scratch.exists()) else { return };
+        self.found_mark = scratch.mark();
         self.work.spawn(async move {
             scratch.clear(true).await;
-            tokio::time::sleep(AFTER_CRASH).await;
             None
         });
     }
@@ -130,7 +127,11 @@ impl RehearsalRunner {
         if let Some(order) = next.filter(|_| self.work.is_empty()) {
             let (wanted, unwanted) = oneshot::channel();
             let (executor, scratch, drill) = (executor.clone(), scratch.clone(), drill_of(order));
-            let trial = Trial { executor, scratch, order: order.clone(), drill };
+            let RehearsalOrder { deployment, cluster, kind, id, .. } = &**order;
+            let line = format!("{kind:?} {deployment}/{cluster} {id}\n");
+            let mark = line.repeat(self.found_mark.matches(line.as_str()).count() + 1);
+            let set = format!("rehearsal-{}", now.0);
+            let trial = Trial { executor, scratch, order: order.clone(), drill, mark, set };
             self.work.spawn(Box::pin(trial.run(unwanted)));
             self.running = Some((order.clone(), wanted));
         }
@@ -142,14 +143,28 @@ impl RehearsalRunner {
         let ended = self.work.join_next().await?;
         if ended.is_err() && self.running.is_some() {
             self.open(self.scratch.clone());
-        }
-        if let Some((order, _)) = self.running.take()
-            && let Some(open) = self.open.iter_mut().find(|open| is_same(&open.order, &order))
-        {
-            let flaw = Flaw::of_host("the agent had an internal error; see its log");
-            open.result = ended.unwrap_or_else(|_| Some(result_of(&order, Some(flaw))));
+            self.give_up("the agent had an internal error; see its log");
+        } else if let Some(open) = self.take_running() {
+            open.result = ended.ok().flatten();
         }
         Some(())
+    }
+
+    fn take_running(&mut self) -> Option<&mut OpenOrder> {
+        let (order, _) = self.running.take()?;
+        self.open.iter_mut().find(|open| is_same(&open.order, &order))
+    }
+
+    /// Ends the present rehearsal as inconclusive.
+    pub(crate) fn give_up(&mut self, why: &str) {
+        if let Some(open) = self.take_running() {
+            open.result = Some(result_of(&open.order, Some(Flaw::of_host(why))));
+        }
+    }
+
+    /// Whether a rehearsal runs, or its files are being deleted.
+    pub(crate) fn uses_disk(&self) -> bool {
+        !self.work.is_empty()
     }
 
     /// Starts anew with the reports, because a session began or ended.

@@ -350,7 +350,11 @@ impl<D: Disk> BackupRunner<D> {
             _ => REPOSITORY_BACKOFF,
         };
         let failures = self.pause(key, *kind, backoff);
-        self.lacks_room |= *kind == Kind::Capture && error.cause == BackupCause::NoSpace;
+        let lacks_room = *kind == Kind::Capture && error.cause == BackupCause::NoSpace;
+        self.lacks_room |= lacks_room;
+        if lacks_room && self.is_crowded {
+            return; // The rehearsal ends, so the next attempt has its room.
+        }
         let Some(entry) = self.journal.entries.get_mut(key) else { return };
         let quiet = if *kind < Kind::Retention { QUIET_FAILURES } else { LOCKED_ATTEMPTS };
         if failures <= quiet && matches!(error.cause, Interrupted | NotRunning | Locked | Secret) {

@@ -107,10 +107,12 @@ impl<D: Disk> BackupRunner<D> {
         all
     }
 
-    /// Whether a deployment's data is being restored, or copied for an update.
+    /// Whether a restore or a copy for an update needs the disk, or a restore has left this deployment's data incomplete.
     pub(crate) fn handles_data(&self, key: &Key) -> bool {
-        self.journal.restores.get(key).is_some_and(super::restore::SavedRestore::is_open)
-            || self.copying.get(key).is_some_and(|work| work.phase != Phase::Waiting)
+        let mut open = self.journal.restores.iter().filter(|(_, saved)| saved.is_open());
+        open.any(|(own, saved)| {
+            own == key || !matches!(saved.stage, super::restore::Stage::Broken(_))
+        }) || self.copying.values().any(CopyWork::is_running_or_due)
     }
 
     /// Takes the state of the jobs from the newest plan.
@@ -239,7 +241,8 @@ impl<D: Disk> BackupRunner<D> {
                     continue;
                 }
                 Phase::Waiting if work.until.is_some_and(|until| until > now) => {}
-                // It may need the room of the sets that are being discarded.
+                // It may need the room of a rehearsal, or of the sets that are being discarded.
+                Phase::Waiting if self.is_crowded => work.until = None,
                 Phase::Waiting if !self.discards.is_empty() || work.stops >= STOPS_MAX => {
                     work.until = None;
                 }

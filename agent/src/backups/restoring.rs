@@ -17,7 +17,7 @@ use super::{Attempt, BackupError, BackupRunner, Finished, Kind, LocalArchive, Ta
 use crate::control::{OutboundQueues, message};
 use crate::reconcile::DataUsers;
 
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
+pub(super) const BACKOFF: Backoff = Backoff::from_millis(5_000, 300_000);
 /// Each attempt downloads the backup again, most likely in vain.
 const DAMAGED_BACKOFF: Backoff =
     Backoff::new(Duration::from_secs(30), Duration::from_secs(6 * 3_600));
@@ -66,7 +66,7 @@ pub(super) enum Progress {
 
 /// The failures in a row that control does not hear of, because their cause tends to pass. A reported one may end the
 /// restore, so a download outlasts about half an hour without a link.
-fn quiet_failures(error: &BackupError, is_downloading: bool) -> u32 {
+pub(super) fn quiet_failures(error: &BackupError, is_downloading: bool) -> u32 {
     match error.cause {
         BackupCause::Secret
         | BackupCause::NotRunning
@@ -165,9 +165,9 @@ impl<D: Disk> BackupRunner<D> {
                 .then_some(Step::Load);
         }
         let mut running = self.restores.values().filter_map(|open| open.running.as_ref());
-        // One download at a time, so that each check of the free space sees the earlier ones.
+        // One download at a time, so that each check of the free space sees the earlier ones. A rehearsal ends first.
         let fetches = |step| matches!(step, Step::Choose | Step::Download);
-        let is_fetching = running.any(|running| fetches(running.step));
+        let is_fetching = self.is_crowded || running.any(|running| fetches(running.step));
         let saved = self.journal.restores.get(key)?;
         let step = saved.next_step(&open.order)?;
         let step = if step == Step::Download && open.failure.is_some() && !open.is_failure_of_data {

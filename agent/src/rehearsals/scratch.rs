@@ -15,13 +15,13 @@ use model::retry::Backoff;
 use storage::with_causes;
 use tokio::time::sleep;
 
-use crate::backups::{DiskBackups, LocalBackups};
+use crate::backups::DiskBackups;
 use crate::drivers::guarded::{GuardedConfig, GuardedDriver};
 use crate::host::naming::job_id;
 use crate::host_files::blocking;
 
-/// The live agent's local set for a fresh copy.
-pub(super) const SET: &str = "rehearsal";
+/// The file that names the order, in one line for each attempt.
+const MARK: &str = "attempts";
 /// The least room beyond the reserve of the live jobs.
 const DISK_BYTES_MIN: u64 = 32 << 20;
 /// Time for cancelled work on other threads to end, and for a guard that was just started to appear.
@@ -72,17 +72,24 @@ impl Scratch {
         Self { live, live_guards, guards }
     }
 
+    pub(super) fn mark(&self) -> String {
+        fs::read_to_string(self.guards.root.join(MARK)).unwrap_or_default()
+    }
+
     pub(super) fn exists(&self) -> bool {
         self.guards.root.exists()
     }
 
     /// Creates the folder, which shares only the images, and opens its driver.
-    pub(super) async fn open(&self) -> Result<GuardedDriver, String> {
+    pub(super) async fn open(&self, mark: String) -> Result<GuardedDriver, String> {
         let (store, root) = (self.live.store.clone(), self.guards.root.clone());
         let create = move || {
             store.check_disks()?;
             fs::create_dir_all(store.root().join("data"))?;
             DirBuilder::new().mode(0o700).create(&root)?;
+            fs::write(root.join(MARK), mark)?;
+            fs::File::open(root.join(MARK))?.sync_all()?;
+            crate::volumes::sync_above(&root.join(MARK), store.root())?;
             let link = |name: &str| symlink(store.root().join(name), root.join(name));
             link(LAYERS).and_then(|()| link(UNPACKED))
         };
@@ -111,7 +118,6 @@ impl Scratch {
             }
             sleep(BACKOFF.pause(attempt)).await;
         }
-        self.live.discard(SET).await;
     }
 
     /// The memory that these jobs use live, or else reserve.

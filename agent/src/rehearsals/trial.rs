@@ -15,16 +15,16 @@ use storage::{Disk, with_causes};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::scratch::{SET, Scratch};
+use super::scratch::Scratch;
 use super::stack::{Flaw, Launch, Stack};
 use super::units::{self, Unit};
 use crate::backups::{
     BackupError, CaptureMethod, CapturePass, CaptureRequest, DataOwner, DiskBackups, Drill,
     LocalBackups, PlaceRequest, VolumeFilter,
 };
-use crate::driver::Driver;
+use crate::driver::{Driver, ExitReason};
 use crate::drivers::guarded::GuardedDriver;
-use crate::executor::Executor;
+use crate::executor::{Executor, id_of};
 use crate::host_files::blocking;
 use crate::volumes::layout;
 
@@ -33,6 +33,9 @@ const LEASE_MS: u64 = 30_000;
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// The limit for downloads and the load of a dump, which have none of their own.
 const ROUND_MAX: Duration = Duration::from_secs(24 * 3_600);
+/// The pause after an agent has ended during a rehearsal, which may have been the cause.
+const AFTER_CRASH: Duration = Duration::from_secs(15);
+const ATTEMPTS_MAX: usize = 3;
 /// Further attempts at a download or a copy.
 const RETRIES_MAX: u32 = 4;
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
@@ -52,6 +55,9 @@ pub(super) struct Trial<D: Disk> {
     pub(super) order: Arc<RehearsalOrder>,
     /// `None` without a backup policy.
     pub(super) drill: Option<Drill>,
+    pub(super) mark: String,
+    /// The live agent's local set for a copy. Each trial has its own, because a cancelled copy may end late.
+    pub(super) set: String,
 }
 
 pub(super) fn result_of(order: &RehearsalOrder, flaw: Option<Flaw>) -> RehearsalResult {
@@ -99,11 +105,18 @@ impl<D: Disk> Trial<D> {
         };
         let outcome = result.as_ref().map(|result| result.outcome);
         self.scratch.clear(outcome.is_none_or(|own| own == RehearsalOutcome::Inconclusive)).await;
+        self.scratch.live.discard(&self.set).await;
         tracing::info!(deployment = %self.order.deployment, ?outcome, "a rehearsal has ended");
         result
     }
 
     async fn judge(&mut self) -> RehearsalResult {
+        if self.mark.lines().count() > ATTEMPTS_MAX {
+            let why = "the agent or the host has ended three times during it; see the host's log";
+            return result_of(&self.order, Some(Flaw::of_host(why)));
+        } else if self.mark.lines().count() > 1 {
+            sleep(AFTER_CRASH).await;
+        }
         let (order, mut seen, mut second) = (self.order.clone(), Seen::default(), Seen::default());
         let flaw = match self.round(&order.subject, false, &mut seen).await {
             // A restore may use the files or the dump, so both have to work.
@@ -144,7 +157,7 @@ impl<D: Disk> Trial<D> {
             .check_room(Some(scratch.memory_need(&version.jobs)))
             .await
             .map_err(Flaw::of_host)?;
-        let driver = Arc::new(scratch.open().await.map_err(Flaw::of_host)?);
+        let driver = Arc::new(scratch.open(self.mark.clone()).await.map_err(Flaw::of_host)?);
         let ended = tokio::select! {
             biased;
             why = Box::pin(watch(&scratch, &driver)) => return Err(Flaw::of_host(why)),
@@ -163,9 +176,13 @@ impl<D: Disk> Trial<D> {
         driver: &Arc<GuardedDriver>,
         seen: &mut Seen,
     ) -> Result<(), Flaw> {
-        let units = units::units_of(version, Duration::from_millis(self.order.deadline_ms));
+        let mut units = units::units_of(version, Duration::from_millis(self.order.deadline_ms));
         let mut launches = Vec::new();
-        for unit in &units {
+        for unit in &mut units {
+            if let Some(id) = id_of(&unit.key).ok().filter(|_| unit.may_be_one_shot()) {
+                let live = self.executor.driver.probe(&id).await.ok().and_then(|own| own.exit);
+                unit.must_complete |= live.is_some_and(|exit| exit.reason == ExitReason::Completed);
+            }
             launches.push(Box::pin(self.launch_of(unit, driver)).await?);
         }
         let mut stack = Stack { driver: driver.clone(), units, launches };
@@ -188,7 +205,8 @@ impl<D: Disk> Trial<D> {
                 seen.checked.push(format!("{server}: dump loaded"));
             }
         } else {
-            let copied = copy(&self.scratch.live.limited_to(is_wanted), &local, owner).await;
+            let live = self.scratch.live.limited_to(is_wanted);
+            let copied = copy(&live, &local, owner, self.set.clone()).await;
             let copied = copied.map_err(|error| Flaw::of_host(of_backup(error).message))?;
             seen.checked.push(format!("volumes copied from the live data: {copied}"));
         }
@@ -238,9 +256,10 @@ async fn copy(
     live: &DiskBackups,
     to: &DiskBackups,
     owner: DataOwner,
+    set: String,
 ) -> Result<usize, BackupError> {
     let request = CaptureRequest {
-        set: SET.to_owned(),
+        set,
         owner: owner.clone(),
         method: CaptureMethod::Pause,
         required: Vec::new(),

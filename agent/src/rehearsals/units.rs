@@ -143,6 +143,10 @@ impl Unit {
         probes.startup.is_some() || probes.readiness.is_some()
     }
 
+    pub(super) fn may_be_one_shot(&self) -> bool {
+        *self.workload.process.restart != RestartPolicy::Always && !self.has_health_check()
+    }
+
     /// Whether it has completed, or has been healthy for [`STABLE`].
     pub(super) fn is_settled(&self, now: Instant) -> bool {
         match self.state {
@@ -183,6 +187,7 @@ impl Unit {
             _ if self.workload.serving.probes.liveness.is_some() => {
                 "ran for 10s, has only a liveness probe"
             }
+            _ if self.may_be_one_shot() => "was still running after 10s, has no health check",
             _ => "ran for 10s, has no health check",
         };
         match self.crashes {

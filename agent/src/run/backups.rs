@@ -57,6 +57,9 @@ impl<D: Disk> AgentLoop<D> {
     /// Begins due work. Returns the earlier of `wake_at` and the time of more work.
     pub(super) async fn advance_backups(&mut self, wake_at: Instant) -> Instant {
         let Some(runner) = &mut self.backups else { return wake_at };
+        if runner.share_disk(self.rehearsals.uses_disk()) {
+            self.rehearsals.give_up("the live data needs its disk space");
+        }
         Box::pin(runner.advance()).await.map_or(wake_at, |at| at.min(wake_at))
     }
 

@@ -74,6 +74,11 @@ impl CopyWork {
         phase_end.into_iter().chain(work_end).any(|end| end <= Instant::now())
     }
 
+    pub(super) fn is_running_or_due(&self) -> bool {
+        self.phase != Phase::Waiting
+            || self.stops < super::STOPS_MAX && self.until.is_none_or(|end| end <= Instant::now())
+    }
+
     pub(super) fn awaits_idle(&self) -> bool {
         self.due.as_ref().is_some_and(|due| due.awaits_idle)
     }

@@ -7,6 +7,7 @@ use model::{BackupCause, BackupOrder, Name, Revision, VolumeKey};
 use storage::Disk;
 
 use super::load_program;
+use crate::backups::restoring::{BACKOFF, quiet_failures};
 use crate::backups::{
     BackupError, BackupHost, BackupParts, BackupRunner, ClosingRecord, JobProgram, LocalArchive,
     LocalBackups, PlaceRequest, VolumeFilter, journal::Key, operations::not_found,
@@ -39,6 +40,12 @@ pub(crate) struct Restored {
 }
 
 impl<D: Disk> BackupRunner<D> {
+    /// Notes whether a rehearsal uses the disk. Returns whether that has to give its room back, which spares the copies.
+    pub(crate) fn share_disk(&mut self, is_crowded: bool) -> bool {
+        self.is_crowded = is_crowded;
+        is_crowded && std::mem::take(&mut self.lacks_room)
+    }
+
     /// `None` unless the deployment has a backup policy.
     pub(crate) fn drill(&self, key: &Key) -> Option<Drill> {
         let entry = self.journal.entries.get(key).filter(|entry| entry.is_backed_up())?;
@@ -123,8 +130,18 @@ impl BackupHost {
         let bytes = files.values().map(|archive| archive.bytes).fold(0, u64::saturating_add);
         let (folder, mut all) = (local.stage("drill", bytes).await?, Vec::new());
         for (file, archive) in files {
-            let path = folder.join(all.len().to_string());
-            while !self.download(&access, &id, &file, &archive, Some(&path)).await? {}
+            let (path, mut failures) = (folder.join(all.len().to_string()), 0);
+            loop {
+                match self.download(&access, &id, &file, &archive, Some(&path)).await {
+                    Ok(true) => break,
+                    Ok(false) => failures = 0,
+                    Err(error) if failures >= quiet_failures(&error, true) => return Err(error),
+                    Err(_) => {
+                        tokio::time::sleep(BACKOFF.pause(failures)).await;
+                        failures += 1;
+                    }
+                }
+            }
             all.push(LocalArchive { archive, path, live: None.into() });
         }
         let (dumps, archives): (Vec<_>, Vec<_>) =

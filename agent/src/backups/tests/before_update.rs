@@ -183,6 +183,16 @@ async fn update_without_room_proceeds_with_a_warning_unless_the_copy_is_required
 }
 
 #[tokio::test(start_paused = true)]
+async fn copy_ends_a_rehearsal_and_waits_for_its_room() {
+    let mut site = shop(BeforeUpdate::Optional, false).await;
+    site.runner.share_disk(true);
+    assert!(!site.update(20, 20).await);
+    assert!(site.runner.handles_data(&(Name::new("a").unwrap(), Name::new("b").unwrap())));
+    site.runner.share_disk(false);
+    assert!(site.update(20, 20).await && site.event().is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn kill_leaves_no_half_copy_and_no_job_down_and_a_slow_copy_is_given_up() {
     let mut site = shop(BeforeUpdate::Optional, false).await;
     site.world().minutes.insert("capture", 2);
