@@ -197,7 +197,9 @@ impl<D: Disk> Trial<D> {
                 self.drill.as_mut().ok_or_else(|| Flaw::of_host("it has no backup policy"))?;
             let restore = drill.restore(Arc::new(local.clone()), uses_dump, is_wanted);
             let restored = Box::pin(restore).await.map_err(of_backup)?;
-            seen.checked.push(format!("volumes restored from the backup: {}", restored.volumes));
+            if restored.volumes > 0 {
+                seen.checked.push(format!("volumes restored: {}", restored.volumes));
+            }
             seen.has_spare_dump =
                 restored.spare_dump.and_then(|own| stack.position(&own)).is_some();
             if let Some((server, program, file)) = &restored.dump {

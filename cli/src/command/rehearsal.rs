@@ -257,9 +257,8 @@ fn print(session: &Session, all: &[Entry]) -> Result<(), Failure> {
     for entry in all {
         let restored = (!entry.backup.is_empty() && entry.restore_ms > 0)
             .then(|| format!("restored backup {} in {}", entry.backup, duration(entry.restore_ms)));
-        let checked = entry.checked.iter().map(|text| format!("checked {text}"));
         let left_out = entry.left_out.iter().map(|(name, why)| format!("left out {name}: {why}"));
-        let details = restored.into_iter().chain(checked).chain(left_out);
+        let details = restored.into_iter().chain(entry.checked.clone()).chain(left_out);
         let lines = Vec::from_iter([line(entry)].into_iter().chain(details));
         session.printer.text(&format!("{}\n", lines.join("\n  ")))?;
     }
