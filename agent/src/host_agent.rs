@@ -231,10 +231,9 @@ async fn run_identities(
                 next = operator.run() => handover = Some(next),
             }
         };
-        let (volumes, scratch) =
-            (Some(backups.clone()), drivers::scratch(&renewal.config, &backups));
-        let parts =
-            HostParts { notices, link: Some(link), usage: usage.clone(), volumes, moves, scratch };
+        let scratch = drivers::scratch(&renewal.config, &backups);
+        let (link, volumes) = (Some(link), Some(backups.clone()));
+        let parts = HostParts { notices, link, usage: usage.clone(), volumes, moves, scratch };
         Box::pin(run_with(renewal.config.clone(), deps, parts, ends)).await?;
         if let Some(usage) = usage {
             usage.stop().await;

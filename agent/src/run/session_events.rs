@@ -203,10 +203,10 @@ impl<D: Disk> AgentLoop<D> {
             check.rejected.iter().any(|stale| matches!(stale, StaleOrders::Set { .. }));
         self.orders_received |= orders.full && !set_refused;
         self.volumes.order(if set_refused { Vec::new() } else { deletions });
-        if orders.full && !set_refused {
-            self.note_kept(&orders.kept, kept_routes);
-        }
         if !set_refused {
+            if orders.full {
+                self.note_kept(&orders.kept, kept_routes);
+            }
             self.volumes.supersede(superseded);
             self.accept_backups(backups, restores);
             self.accept_moves(moves);
@@ -235,11 +235,10 @@ impl<D: Disk> AgentLoop<D> {
             self.check_for_data(&order.key).await;
         }
         self.forget_secrets().await;
-        let newest = self.log.state().orders_revision();
-        let has_stop_jobs = has_stop_jobs(self.log.state());
+        let state = self.log.state();
         // `false`: no receiver needs to wake up for this.
-        self.hello.send_if_modified(|hello_info| {
-            (hello_info.newest, hello_info.has_stop_jobs) = (newest, has_stop_jobs);
+        self.hello.send_if_modified(|hello| {
+            (hello.newest, hello.has_stop_jobs) = (state.orders_revision(), has_stop_jobs(state));
             false
         });
         Ok(())
