@@ -20,6 +20,8 @@ export type Methods = {
   "Backups/Forget": { request: BackupsRequest; response: BackupsRequested };
   "Backups/History": { request: BackupsRequest; response: BackupHistory };
   "Backups/List": { request: ListBackupsRequest; response: ListBackupsResponse };
+  "Backups/ListRehearsals": { request: ListRehearsalsRequest; response: ListRehearsalsResponse };
+  "Backups/RehearseBackup": { request: BackupsRequest; response: RehearsalsRequested };
   "Backups/Retire": { request: RetireRepositoryRequest; response: Outcome };
   "Backups/Run": { request: BackupsRequest; response: BackupsRequested };
   "Backups/Verify": { request: BackupsRequest; response: BackupsRequested };
@@ -366,6 +368,7 @@ export type ApplyManifestsRequest = {
   sheet_part: number;
   content_versions: { [key: string]: string };
   allow_removal: RemovalKind[];
+  rehearse: boolean;
 };
 
 export type ApplyMode = "merge" | "patch" | "patch_or_create";
@@ -398,6 +401,7 @@ export type ApplyResponse = {
   affected?: AffectedDeployments;
   canary?: ClusterNames;
   compose_files?: ComposeFilesChange;
+  rehearsed?: RehearsalsRequested;
   chart?: Application;
   site_values: { [key: string]: Value };
 };
@@ -543,6 +547,8 @@ export type BackupPolicySpec = {
   saved_host_paths: string[];
   omitted_host_paths: string[];
   shared_login: boolean;
+  rehearse?: string;
+  checks: { [key: string]: RehearsalCheck };
 };
 
 export type BackupRequest = {
@@ -993,6 +999,8 @@ export type DeployRequest = {
   canary?: Targets;
   allow_removal: RemovalKind[];
   chart_only: boolean;
+  rehearses_updates?: boolean;
+  rehearse: boolean;
 };
 
 export type Deployment = {
@@ -1062,6 +1070,8 @@ export type DeploymentProgress = {
   data_warning?: string;
   probation?: string;
   has_copy?: boolean;
+  rehearsing?: string;
+  rehearsal_failed?: boolean;
 };
 
 export type DeploymentRevision = {
@@ -2128,6 +2138,25 @@ export type ListPushedRequest = {
   tenant: string;
 };
 
+export type ListRehearsalsRequest = {
+  tenant: string;
+  page_size: number;
+  page_token: string;
+  stale: boolean;
+  at_least: number;
+  deployment?: string;
+  cluster?: string;
+  kind?: RehearsalEntryKind;
+  at: string;
+  with_output: boolean;
+};
+
+export type ListRehearsalsResponse = {
+  rehearsals: RehearsalEntry[];
+  next_page_token: string;
+  revision: number;
+};
+
 export type ListReleasesRequest = {
   tenant: string;
   page_size: number;
@@ -2263,6 +2292,7 @@ export type LogSinkSpec = {
   headers: { [key: string]: string };
   secret_headers: string[];
   streams?: LogSinkStreams;
+  pods?: boolean;
 };
 
 export type LogSinkStreams = "host" | "job";
@@ -3046,6 +3076,39 @@ export type RegistrySpec = {
 
 export type RegistryType = "image" | "helm" | "object" | "npm";
 
+export type RehearsalCheck = {
+  application: string;
+  command: string[];
+};
+
+export type RehearsalEntry = {
+  deployment: string;
+  cluster: string;
+  host: string;
+  kind?: RehearsalEntryKind;
+  state?: RehearsalEntryState;
+  message: string;
+  version: string;
+  backup: string;
+  time?: string;
+  restore_ms: number;
+  checked: string[];
+  left_out: { [key: string]: string };
+  passed_at?: string;
+  output: string;
+  id: number;
+  holds_rollout: boolean;
+};
+
+export type RehearsalEntryKind = "restore" | "update" | "plan";
+
+export type RehearsalEntryState = "waiting" | "passed" | "failed" | "inconclusive" | "not_rehearsed";
+
+export type RehearsalsRequested = {
+  rehearsals: RehearsalEntry[];
+  revision: number;
+};
+
 export type Rejection = {
   class?: RejectionClass;
   code: string;
@@ -3725,6 +3788,7 @@ export type Strategy = {
   restore_data?: boolean;
   before_update?: BeforeUpdate;
   ignore_windows?: boolean;
+  rehearse?: boolean;
 };
 
 export type SubmitReleaseRequest = {

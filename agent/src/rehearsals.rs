@@ -122,7 +122,7 @@ impl RehearsalRunner {
             next.is_some_and(|next| rank(next) < rank(own))
                 || !ready
                     .iter()
-                    .any(|it| is_same(&it.order, own) && it.order.subject == own.subject)
+                    .any(|open| is_same(&open.order, own) && open.order.subject == own.subject)
         });
         if let Some(order) = next.filter(|_| self.work.is_empty()) {
             let (wanted, unwanted) = oneshot::channel();
