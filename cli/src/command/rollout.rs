@@ -293,9 +293,11 @@ fn details(deployment: &Value) -> Vec<String> {
     let phase = &deployment["rollout"]["phase"];
     let has_failed = deployment["rollout"]["reason"] != "by an operator"
         && deployment["rollout"]["awaits_approval"] != true;
+    let is_rehearsal = progress["rehearsal_failed"] == true;
     let last_lines = (phase == "HELD" || phase == "PAUSED" && has_failed).then(|| {
         let name = word(&deployment["meta"]["name"]);
-        format!("`muster logs {name} --previous` shows the last lines of the jobs that failed")
+        let flag = if is_rehearsal { "--rehearsal" } else { "--previous" };
+        format!("`muster logs {name} {flag}` shows the last lines of the jobs that failed")
     });
     let lines = [
         last_lines,
@@ -303,7 +305,7 @@ fn details(deployment: &Value) -> Vec<String> {
         status::downloads(deployment),
         status::absent(deployment),
         status::pinned(deployment),
-        said("waiting", "waiting: "),
+        said("waiting", "waiting: ").filter(|_| !is_rehearsal),
         said("leaving", "waiting: "),
         restart,
         said("restart_failure", "the restart failed on "),
@@ -413,6 +415,8 @@ mod tests {
         assert_eq!(summary(&deployment), held);
         deployment["meta"]["name"] = json!("shop");
         assert!(details(&deployment)[0].starts_with("`muster logs shop --previous` shows"));
+        deployment["progress"] = json!({ "rehearsal_failed": true, "waiting": "west is waiting" });
+        assert!(matches!(&details(&deployment)[..], [only] if only.contains("shop --rehearsal")));
         deployment["rollout"] = json!({ "phase": "UPDATING", "wave": 2 });
         assert_eq!(summary(&deployment), "generation 3 (shop@1.2) is in progress, in wave 2");
         deployment["rollout"]["wave"] = json!(0);

@@ -48,7 +48,7 @@ impl State {
             let key =
                 BackupKey { tenant, deployment, cluster: cluster.clone(), host: host.clone() };
             let plain = self.jobs_to_rehearse((&key, row), row.workload_revision);
-            if plain.jobs.is_empty() {
+            if plain.jobs.is_empty() || self.unrehearsed_change(self, &key).is_some() {
                 continue;
             }
             let record = self.backups.get(&key);

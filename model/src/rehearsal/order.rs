@@ -87,6 +87,11 @@ impl State {
 
     /// The order of a kind, unless control has its result.
     pub fn rehearsal_order(&self, key: &BackupKey, kind: RehearsalKind) -> Option<RehearsalOrder> {
+        self.wanted_rehearsal(key, kind).filter(|_| self.rehearsal_hold(key, kind).is_none())
+    }
+
+    /// That order, even if the host cannot get it now.
+    pub fn wanted_rehearsal(&self, key: &BackupKey, kind: RehearsalKind) -> Option<RehearsalOrder> {
         let (row, part) = self.rehearsed_part(key)?;
         let known = self.backups.get(key).map(|record| &record.rehearsals.0);
         let running = || {
@@ -103,6 +108,7 @@ impl State {
                 let rollout = row.rollout.as_deref().filter(|_| part.queued.is_some())?;
                 if matches!(rollout.phase, RolloutPhase::Paused | RolloutPhase::Held)
                     || !self.needs_rehearsal(&key.tenant, row, &key.cluster)
+                    || self.unrehearsed_change(self, key).is_some()
                 {
                     return None;
                 }
@@ -111,10 +117,7 @@ impl State {
             }
         };
         let last = known.and_then(|known| known.results.get(&kind));
-        if subject.jobs.is_empty()
-            || last.is_some_and(|(last, _)| last.id == id)
-            || self.rehearsal_hold(key, kind).is_some()
-        {
+        if subject.jobs.is_empty() || last.is_some_and(|(last, _)| last.id == id) {
             return None;
         }
         let policy = self.backup_policy_of(&key.tenant, &key.deployment);

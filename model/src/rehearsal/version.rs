@@ -237,6 +237,37 @@ impl State {
         resolved(self, key, (host, self.kept_for_job(key)), &order).workload
     }
 
+    /// The reason why a rehearsal would say nothing about the newest spec: all that it changes on the host is left out.
+    /// `live` has what runs there, because on the fork of a plan the cluster may have the new revision already.
+    pub fn unrehearsed_change(&self, live: &Self, key: &BackupKey) -> Option<String> {
+        let at = (key.tenant.clone(), key.deployment.clone(), key.cluster.clone());
+        let (row, old) = (self.deployment(&at.0, &at.1)?, live.deployment(&at.0, &at.1)?);
+        let runs = old.revision_on(live.target(&at.0, old, &at.2)?);
+        let next = self.jobs_to_rehearse((key, row), row.workload_revision);
+        let is_same = |a: &Workload, b: &Workload| {
+            a.runs_like(b) && a.process.migrations == b.process.migrations
+        };
+        let before = BTreeMap::from_iter(live.workloads_on(&at, old, runs));
+        let after = self.workloads_on(&at, row, row.workload_revision);
+        let changed = Vec::from_iter(after.iter().filter_map(|(name, new)| {
+            let why = next.left_out.get(name)?;
+            let is_kept = before.get(name).is_some_and(|was| is_same(was, new));
+            (!is_kept).then(|| format!("{name}, which is left out: {why}"))
+        }));
+        if changed.is_empty() {
+            return None;
+        }
+        let mut earlier = live.jobs_to_rehearse((key, old), runs);
+        earlier.jobs.retain(|job| !next.left_out.contains_key(&job.key.application));
+        let earlier = live.with_live_values(&key.host, earlier).jobs;
+        let next = self.with_live_values(&key.host, next).jobs;
+        let is_kept = |(was, new): (&RehearsedJob, &RehearsedJob)| {
+            was.key == new.key && is_same(&was.workload, &new.workload) && new.migrations.is_empty()
+        };
+        (earlier.len() == next.len() && earlier.iter().zip(&next).all(is_kept))
+            .then(|| format!("it changes only {}", changed.join("; and ")))
+    }
+
     /// The newest spec of a deployment, as a host would rehearse it.
     pub fn rehearsed_version(&self, key: &BackupKey) -> RehearsedVersion {
         let row = self.deployment(&key.tenant, &key.deployment);

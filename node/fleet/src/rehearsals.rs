@@ -67,7 +67,7 @@ impl FleetView<'_> {
         let open = match kind {
             RehearsalKind::Restore => known?.drill.map(|request| request.0),
             RehearsalKind::Plan => known?.plan.as_deref().map(|(request, ..)| request.0),
-            RehearsalKind::Update => state.rehearsal_order(key, kind).map(|order| order.id),
+            RehearsalKind::Update => state.wanted_rehearsal(key, kind).map(|order| order.id),
         };
         let (is_drill, is_update) = (kind == RehearsalKind::Restore, kind == RehearsalKind::Update);
         let passed_at = known.and_then(|known| known.restore_passed_at).filter(|_| is_drill);

@@ -104,6 +104,7 @@ fn site([before, after]: [&State; 2], key: BackupKey) -> Option<Site> {
     });
     let new = || "the change has new secret values, which a plan does not store".to_owned();
     let obstacle = after.rehearsal_obstacle(&key, RehearsalKind::Plan).or_else(|| is_new.then(new));
+    let obstacle = obstacle.or_else(|| after.unrehearsed_change(before, &key));
     Some(Site::new(key, Some(version), obstacle))
 }
 

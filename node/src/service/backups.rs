@@ -290,6 +290,8 @@ impl Backups {
             }
             let place = if keys.is_empty() { "" } else { " on that cluster or host" };
             keys.retain(|key| is_at(key, cluster.as_ref(), host.as_ref()));
+            let mut parts = state.deployment_clusters_of(&tenant, &deployment);
+            let is_absent = cluster.as_ref().is_some_and(|own| parts.all(|(at, _)| at.2 != *own));
             let message = match state.backup_policy_of(&tenant, &deployment) {
                 _ if !keys.is_empty() => return Ok(keys),
                 _ if records => format!("no backup of {deployment} is known{place}"),
@@ -302,6 +304,7 @@ impl Backups {
                 {
                     format!("no member of a cluster has the volumes of {deployment}")
                 }
+                Some(_) if is_absent => format!("{deployment} has no cluster of that name"),
                 Some(_) => format!("{deployment} has no volumes{place}"),
                 None => format!("no backup policy names {deployment}"),
             };

@@ -149,7 +149,9 @@ fn begins_rehearsed(
             let has_passed = last.is_some_and(|(result, _)| {
                 result.outcome == RehearsalOutcome::Passed && result.version == row.spec.version
             });
-            if !has_passed && !state.rehearsed_version(&key).jobs.is_empty() {
+            // The update may change only applications that are left out.
+            let version = state.rehearsed_version(&key);
+            if !has_passed && !version.jobs.is_empty() && version.left_out.is_empty() {
                 return Err(format!("{key} is updated without a rehearsal"));
             }
         }

@@ -244,9 +244,7 @@ fn ways_on(name: &str, found: &Value) -> String {
     let flag =
         if has("has_copy") { ", adding --with-data only if it has changed the data" } else { "" };
     let first = if has("rehearsal_failed") {
-        format!(
-            "let a role without limits run `muster logs {name} --rehearsal`, then rehearse again"
-        )
+        format!("run `muster logs {name} --rehearsal`, then rehearse again")
     } else {
         "continue".to_owned()
     };

@@ -6,9 +6,13 @@ use model::{BackupKey, Key, RoleLimit, VolumeCommand, VolumeId};
 use node_fleet::testing::Fleet;
 
 fn stack(variable: &str, clusters: &[&str]) -> v1::DeployRequest {
+    stack_with("ttyUSB0", variable, clusters)
+}
+
+fn stack_with(device: &str, variable: &str, clusters: &[&str]) -> v1::DeployRequest {
     let services = format!(
         "  db: {{image: IMAGE, environment: {{{variable}}}}}\n  \
-         scale: {{image: IMAGE, devices: [/dev/ttyUSB0]}}\n"
+         scale: {{image: IMAGE, devices: [/dev/{device}]}}\n"
     );
     let services = services.replace("IMAGE", &format!("'{}'", digest(2)));
     let names = clusters.iter().map(ToString::to_string).collect();
@@ -67,6 +71,15 @@ async fn rehearsed_plan_stores_only_its_requests() {
     let record = v1::BackupsRequest { resource, ..Default::default() };
     let forgotten = BackupsClient::new(node.client(Some(operator("ann")))).forget(record).await;
     assert!(forgotten.unwrap_err().message().contains("no backup of stack is known"));
+}
+
+#[tokio::test]
+async fn change_of_only_a_left_out_application_is_not_rehearsed() {
+    let (node, change) = (Box::pin(deployed()).await, stack_with("ttyUSB1", "MODE: one", &["c01"]));
+    let plan = v1::DeployRequest { validate_only: true, rehearse: true, ..change };
+    let sites = send(&node, plan).await.unwrap().rehearsed.unwrap().rehearsals;
+    assert_eq!(sites[0].state(), EntryState::NotRehearsed, "{sites:?}");
+    assert_eq!(sites[0].message, "it changes only scale, which is left out: it uses a device");
 }
 
 #[tokio::test]
