@@ -78,7 +78,12 @@ impl GuardedDriver {
 
     pub(super) async fn forget(&self, job: &JobId) -> Result<(), DriverError> {
         if self.is_up(job).await? {
-            return Err(running(job));
+            // A guard can report the end of its job a moment before its own.
+            let state = Box::pin(self.state(job)).await;
+            if !state.is_ok_and(|state| state.phase == GuardPhase::Exited) {
+                return Err(running(job));
+            }
+            self.wait_until_down(job).await?;
         }
         let (dir, config, name) = (self.dir(job), self.config.clone(), job.clone());
         blocking(format!("remove the files of {job}"), move || {
