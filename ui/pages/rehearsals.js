@@ -18,7 +18,7 @@ const TONES = { waiting: "wait", passed: "ok", failed: "fail", inconclusive: "wa
 const detail = ({ message, holds_rollout, checked, left_out, restore_ms, passed_at, state: verdict, output }) => [
   message && h("p", { class: verdict === "failed" && "fail" }, sentence(message)),
   holds_rollout && h("p.warn", null, "The cluster keeps its version until this has passed."),
-  checked.length > 0 && h("p.note", null, `Checked: ${checked.join("; ")}`),
+  checked.map((line) => h("p.note", null, line)),
   Object.entries(left_out).map(([application, reason]) => h("p.note.warn", null, `Left out: ${application}: ${reason}`)),
   restore_ms > 0 && h("p.note", null, `The data was in place after ${duration(restore_ms)}.`),
   passed_at && verdict !== "passed" && h("p.note", null, `A restore last passed ${age(passed_at)} ago.`),
@@ -46,7 +46,7 @@ export function rehearsalsView(deployment, page) {
   if (!page?.rehearsals.length) return null;
   const rows = table(COLUMNS, defused(page.rehearsals), ({ cluster, host, kind }) => `${cluster} ${host} ${kind}`);
   const more = ["These are the first sites. ", h("code", null, muster("get", "rehearsals", deployment)), " lists all."];
-  return card("Rehearsals", null, rows, page.next_page_token && h("footer.note", null, h("span", null, more)));
+  return card("Rehearsals", null, h("div.rehearsals", null, rows), page.next_page_token && h("footer.note", null, h("span", null, more)));
 }
 
 /** @param {{deployment: string, cluster: string, host: string}} site */
