@@ -80,12 +80,12 @@ fn drill_trouble(
         Some(RehearsalOutcome::Failed) => (
             "drill-failed",
             "fail their drill",
-            "see `muster logs --rehearsal`, correct the backup, and run `muster backup rehearse`",
+            "see `muster logs NAME --rehearsal`, correct the backup, and run `muster backup rehearse NAME`",
         ),
         Some(RehearsalOutcome::Inconclusive) => (
             "drill-inconclusive",
             "have an inconclusive drill",
-            "remove the cause, and run `muster backup rehearse`",
+            "remove the cause, and run `muster backup rehearse NAME`",
         ),
         Some(RehearsalOutcome::Passed) | None => {
             return Some(Trouble {
