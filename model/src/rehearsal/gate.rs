@@ -8,8 +8,13 @@ use crate::{
 
 /// A result counts only for the same workloads, and until the rollout is resumed.
 pub(super) fn update_id(row: &Deployment, subject: &RehearsedVersion) -> u64 {
+    (attempt_of(row) << 32) | (portable_hash(subject) >> 32)
+}
+
+/// The upper half of an id. It tells the results of earlier updates apart without resolving the workloads of each host.
+fn attempt_of(row: &Deployment) -> u64 {
     let resumes = row.rollout.as_ref().map(|rollout| *rollout.resumes);
-    portable_hash(&(row.meta.uid, row.workload_revision, resumes, subject))
+    portable_hash(&(row.meta.uid, row.workload_revision, resumes)) >> 32
 }
 
 impl State {
@@ -48,13 +53,16 @@ impl State {
             let key =
                 BackupKey { tenant, deployment, cluster: cluster.clone(), host: host.clone() };
             let plain = self.jobs_to_rehearse((&key, row), row.workload_revision);
-            if plain.jobs.is_empty() || self.unrehearsed_change(self, &key).is_some() {
+            if plain.jobs.is_empty()
+                || !plain.left_out.is_empty() && self.unrehearsed_change(self, &key).is_some()
+            {
                 continue;
             }
             let record = self.backups.get(&key);
             let last =
                 record.and_then(|record| record.rehearsals.results.get(&RehearsalKind::Update));
             let last = last
+                .filter(|(last, _)| last.id >> 32 == attempt_of(row))
                 .filter(|(last, _)| last.id == update_id(row, &self.with_live_values(host, plain)));
             let Some((result, _)) = last else {
                 let obstacle = self.host_rehearsal_obstacle(&key, RehearsalKind::Update);
