@@ -212,6 +212,18 @@ fn held_update(story: &mut Story) {
     story.steps.done("west keeps its version, and holds the rollout");
 }
 
+/// A drill takes another way than a restore, so the restore has to work too.
+fn real_restore(story: &mut Story, rows: &str) {
+    back_up(story, "true");
+    sql(story, "east", "delete from orders");
+    muster(story, "volume restore readings/east --yes --wait=5m").ok();
+    until("all tills answer", 120, || {
+        story.addresses().iter().filter_map(|till| answer(till)).count() == SITES.len()
+    });
+    assert_eq!(sql(story, "east", "select count(*) from orders"), rows);
+    story.steps.done("the dump is restored, and the till returns");
+}
+
 #[test]
 fn each_site_rehearses_on_its_own_data() {
     if !prerequisites::require_programs(&["restic", "ip"]) {
@@ -246,4 +258,5 @@ fn each_site_rehearses_on_its_own_data() {
     assert_eq!(rows, [sales, sales, sales + more].map(|count| count.to_string()));
     assert_eq!(outside.arrivals()[..2], [6, 6], "one live migration and till at each site");
     story.steps.done("with corrected rows the rollout ends, and every sale is there");
+    real_restore(&mut story, &rows[0]);
 }
