@@ -35,10 +35,10 @@ fn forty_seeds_hold() {
 /// The seed that caught a bug last. The search begins there, because the seeds before it only take time.
 fn first_seed(plant: EnvironmentBug) -> u64 {
     match plant {
-        EnvironmentBug::GuardIgnoresDeadline => 21,
+        EnvironmentBug::GuardIgnoresDeadline => 103,
         EnvironmentBug::LeaseWithoutQuorum => 33,
-        EnvironmentBug::StaleFirstOrders => 29,
-        EnvironmentBug::EndStopWaitEarly => 235,
+        EnvironmentBug::StaleFirstOrders => 32,
+        EnvironmentBug::EndStopWaitEarly => 416,
         _ => 0,
     }
 }
