@@ -38,7 +38,10 @@ fn values(field: &str, resources: &BTreeSet<String>) -> Vec<Query> {
         "tenant" => ["acme", "east", "west"].map(String::from).into(),
         "kind" => {
             let objects = ObjectKind::ALL.iter().map(|kind| kind.plural());
-            objects.chain(["hosts", "clusters", "deployments", "jobs"]).map(String::from).collect()
+            let kinds = objects.chain(["hosts", "clusters", "deployments", "jobs"]);
+            // The kind of a rehearsal is optional, and none of these.
+            let named = kinds.map(|kind| vec![(field.to_owned(), kind.to_owned())]);
+            return named.chain([Query::new()]).collect();
         }
         "digest" => parts("images").map(|parts| parts[3].to_owned()).collect(),
         "package" => parts("packages").map(|parts| format!("{}@{}", parts[3], parts[5])).collect(),
