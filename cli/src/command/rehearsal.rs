@@ -286,10 +286,6 @@ fn verdict(all: &[Entry]) -> Result<(), Failure> {
             let remedy = format!("`muster logs {name} --rehearsal` shows the output");
             Failure::of(exit::ERROR, "REHEARSAL_FAILED", message, &remedy)
         }
-        Some((_, name)) if message.ends_with("there is no backup yet") => {
-            let remedy = format!("make one with `muster backup run {name}`");
-            Failure::of(exit::ERROR, "NOT_REHEARSED", message, &remedy)
-        }
         _ => Failure::of(exit::ERROR, "NOT_REHEARSED", message, "see docs/rehearsals.md"),
     })
 }

@@ -43,7 +43,9 @@ impl State {
             RehearsalKind::Restore if self.backup_target(&key.tenant, key.clone()).is_none() => {
                 "no backup policy covers its data"
             }
-            RehearsalKind::Restore if !has_backup => "there is no backup yet",
+            RehearsalKind::Restore if !has_backup => {
+                "there is no backup yet; run `muster backup run NAME`"
+            }
             _ => return None,
         })
     }
