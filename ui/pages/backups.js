@@ -8,7 +8,6 @@ import { field } from "../parts/fields.js";
 import { filterField } from "../parts/list.js";
 import { listObjects } from "../parts/objects.js";
 import { offer, perform, propose } from "../parts/plan.js";
-import { callIfAllowed } from "../rights.js";
 import { age, bytes, list, moment, muster, sentence } from "../text.js";
 import { deleteButton } from "./registry.js";
 import { rehearseRestore } from "./rehearsals.js";
@@ -95,16 +94,13 @@ function detail({ failure, verification: checked, running, verifying, held, conn
   ];
 }
 
-/** @typedef {v1.BackupEntry & {failsDrill: boolean}} Row */
-
-/** @param {Row} entry */
-function condition({ state: own, warning, failsDrill, deployment }) {
-  if (own === "ok" && failsDrill) return h("a", { href: link(`deployments/${deployment}`) }, state("fail", "drill failed"));
+/** @param {v1.BackupEntry} entry */
+function condition({ state: own, warning }) {
   if (own === "ok") return warning ? state("wait", "only the dump") : state("ok", "up to date");
   return state(TONES[own ?? "pending"], own ?? "");
 }
 
-/** @type {Column<Row>[]} */
+/** @type {Column<v1.BackupEntry>[]} */
 const BACKUPS = [
   [
     "Deployment",
@@ -160,17 +156,11 @@ const POLICIES = [
   ["Actions", ({ meta }) => deleteButton("backup policy", "Objects/Delete", meta, { words: ["delete", "backuppolicy", meta.name], needs: METHOD }), "right"],
 ];
 
-/** @param {v1.BackupEntry | v1.RehearsalEntry} entry */
-const siteKey = ({ deployment, cluster, host }) => `${deployment} ${cluster} ${host}`;
-
 /** One page of the entries that the address names. A mistake in the filter is part of the result. */
 async function loadEntries() {
   const [deployment, cluster] = [asked("deployment").trim() || undefined, asked("cluster").trim() || undefined];
   try {
-    const query = { tenant: app.tenant, deployment, cluster, page_size: PAGE };
-    const [page, drills] = await Promise.all([call("Backups/List", query), callIfAllowed("Backups/ListRehearsals", { ...query, kind: "restore" })]);
-    const failed = new Set(drills?.rehearsals.filter((drill) => drill.state === "failed").map(siteKey));
-    return { ...page, backups: page.backups.map((entry) => ({ ...entry, failsDrill: failed.has(siteKey(entry)) })), error: null };
+    return { ...(await call("Backups/List", { tenant: app.tenant, deployment, cluster, page_size: PAGE })), error: null };
   } catch (error) {
     if (!(error instanceof ApiError) || error.details.code !== "INVALID_ARGUMENT") throw error;
     return { backups: [], next_page_token: "", error: error.details };
@@ -201,7 +191,7 @@ export function backups() {
         card(
           "Newest backups",
           null,
-          entries.backups.length ? table(BACKUPS, entries.backups, siteKey) : none,
+          entries.backups.length ? table(BACKUPS, entries.backups, (row) => `${row.deployment} ${row.cluster} ${row.host}`) : none,
           entries.next_page_token && h("footer.note", null, `These are the first ${PAGE}. Name a cluster to find others; the overview has all that fail.`),
         ),
         card("Policies", null, policies.length ? table(POLICIES, policies, (row) => row.meta.name) : empty("No policies.")),

@@ -188,10 +188,10 @@ fn state(row: &Value) -> String {
         _ if row["running"] == true => format!("{state}, backup requested"),
         // `muster status` has the host's own words.
         Some(text) => format!("{state}: {}", text.split(": ").next().unwrap_or(text)),
-        None if row["warning"].as_str().is_some_and(|text| !text.is_empty()) => {
-            format!("{state}: only the dump was saved")
-        }
-        None => state,
+        None => match row["warning"].as_str().and_then(|text| text.split([':', ',']).next()) {
+            None | Some("") => state,
+            Some(summary) => format!("{state}: {summary}"),
+        },
     }
 }
 

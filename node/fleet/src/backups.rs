@@ -8,7 +8,7 @@ use api::{
 };
 use model::{
     Backup, BackupCause, BackupFailure, BackupKey, BackupMode, BackupPolicy, BackupRecord,
-    BackupTarget, Contact, DumpFiles, Name, Schedule, Timestamp,
+    BackupTarget, Contact, DumpFiles, Name, RehearsalKind, RehearsalOutcome, Schedule, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -152,9 +152,17 @@ impl<'a> BackupJudge<'a> {
         let shown =
             record.failure.as_ref().filter(|_| is_of_verification).or(verdict.failure.as_ref());
         let failure = shown.map(|(failure, _)| backup::failure_to_proto(failure));
+        let drill = record.rehearsals.results.get(&RehearsalKind::Restore);
+        let failed_drill = drill
+            .filter(|(result, _)| result.outcome == RehearsalOutcome::Failed)
+            .map(|(result, _)| format!("the last drill has failed: {}", result.message));
+        let omission = verdict.omission.map(|(reason, _)| {
+            format!("only the dump was saved, because {reason}; {OMISSION_REMEDY}")
+        });
         let judged = match (&verdict.overdue, &failure, self.view.restorable_backup(&target)) {
             (Some(_), ..) => EntryState::Overdue,
             (_, Some(_), _) => EntryState::Failing,
+            _ if failed_drill.is_some() => EntryState::Failing,
             (.., None) => EntryState::Pending,
             _ => EntryState::Ok,
         };
@@ -165,9 +173,7 @@ impl<'a> BackupJudge<'a> {
             failure,
             running: record.is_running(),
             verifying: record.is_verifying(),
-            warning: verdict.omission.map_or_else(String::new, |(reason, _)| {
-                format!("only the dump was saved, because {reason}; {OMISSION_REMEDY}")
-            }),
+            warning: Vec::from_iter(failed_drill.into_iter().chain(omission)).join("; "),
             suggestion: suggestion(&target).unwrap_or_default(),
             next_at: verdict.next.and_then(time_to_proto),
             ..kept

@@ -183,6 +183,8 @@ fn drills(story: &mut Story) {
     let drill = muster(story, "backup rehearse readings/east --wait=5m");
     assert!(drill.code != 0 && drill.stdout.contains("failed: the check command"), "{drill:?}");
     until("the status has the failed drill", 30, || has_problem(story));
+    let listed = muster(story, "get backups").ok();
+    assert!(listed.contains("failing") && listed.contains("drill has failed"), "{listed}");
     story.steps.done("a dump without rows fails its drill");
 
     back_up(story, "true");

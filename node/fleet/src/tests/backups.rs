@@ -160,4 +160,6 @@ fn drill_is_a_problem_until_one_passes_also_if_it_never_starts() {
     }
     let expected = ["c02 fail their drill", "c03 are overdue for a drill"];
     assert_eq!(titles(&fleet), expected.map(|end| format!("Backups of shop on {end}")));
+    let states = fleet.view().backups(None, None, &|_| true).map(|(_, entry)| entry.state());
+    assert_eq!(Vec::from_iter(states), [EntryState::Ok, EntryState::Failing, EntryState::Ok]);
 }
