@@ -53,8 +53,12 @@ enum Verb {
     Agents(agents::AgentOptions),
 }
 
+#[global_allocator]
+static ALLOCATOR: storage::Allocator = storage::Allocator;
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
+    storage::Allocator::prefer_speed();
     let Arguments { muster, verb } = Arguments::parse();
     api::network::raise_open_files_limit();
     let mut hangups = signal(SignalKind::hangup())?;

@@ -71,6 +71,9 @@ enum Verb {
     Version,
 }
 
+#[global_allocator]
+static ALLOCATOR: storage::Allocator = storage::Allocator;
+
 fn main() -> ExitCode {
     // Guards are started before anything else, because they need a process without threads.
     if let Some(code) = agent::dispatch(std::env::args_os().skip(1)) {
@@ -87,6 +90,9 @@ fn main() -> ExitCode {
     };
     let token = environment::take_token();
     muster.global.token = token.filter(|_| matches!(muster.verb, Verb::Cli(_) | Verb::WhatIf(_)));
+    if matches!(muster.verb, Verb::Serve(_)) {
+        storage::Allocator::prefer_speed();
+    }
     let ended = |done: anyhow::Result<()>| {
         done.map_or_else(|error| errors::report(&error, &muster.global), |()| ExitCode::SUCCESS)
     };

@@ -9,6 +9,7 @@
 //! behind the two traits; everything else runs on one tokio thread and, with the simulated
 //! implementations, deterministically from a seed. Read [`disk`], then [`log`], then [`kv`].
 
+mod allocator;
 pub mod codec;
 pub mod conformance;
 pub mod disk;
@@ -34,19 +35,10 @@ pub use crate::finding::{Finding, Remedy};
 pub use crate::kv::{Batch, Kv};
 pub use crate::replacement::Replacement;
 pub use crate::rng::Rng;
+pub use allocator::{Allocator, release_free_memory};
 
 /// Locks a mutex and ignores poisoning. Use it only where every critical section leaves the data
 /// consistent at each step.
 pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Returns freed memory to the system, which the GNU allocator would keep for the thread that used it. Takes a few
-/// milliseconds, so it belongs on a thread that may wait.
-pub fn release_free_memory() {
-    #[cfg(target_env = "gnu")]
-    #[expect(unsafe_code, reason = "the function takes no pointer, and is safe on any thread")]
-    unsafe {
-        libc::malloc_trim(0);
-    }
 }
