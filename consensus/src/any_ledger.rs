@@ -1,8 +1,7 @@
 //! One type for both ledgers, so that the services of a node are compiled only once.
 
 use crate::{
-    Error, JournalRow, Leadership, Leases, Ledger, MemoryLedger, Proposal, RaftLedger, WatchError,
-    WatchStream,
+    Error, Leadership, Leases, Ledger, MemoryLedger, Proposal, RaftLedger, WatchError, WatchStream,
 };
 use futures::FutureExt;
 use model::{NodeId, Outcome, Revision, State};
@@ -50,10 +49,6 @@ impl Ledger for AnyLedger {
 
     fn watch(&self, after: Revision) -> Result<WatchStream, WatchError> {
         delegate!(self.watch(after))
-    }
-
-    fn journal_row(&self, revision: Revision) -> Result<Option<JournalRow>, storage::Fault> {
-        delegate!(self.journal_row(revision))
     }
 
     fn applied(&self) -> watch::Receiver<Revision> {

@@ -9,8 +9,8 @@ pub(crate) mod members;
 pub(crate) mod publish;
 pub(crate) mod throttle;
 
-use crate::{Error, Leases, Throttle, WatchError, WatchStream};
-use model::{Caller, Command, NodeId, Outcome, RequestId, Revision, RowChange, State, Timestamp};
+use crate::{Error, JournalRow, Leases, Throttle, WatchError, WatchStream};
+use model::{Caller, Command, NodeId, Outcome, RequestId, Revision, State, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::{future::Future, sync::Arc};
 use storage::Failpoints;
@@ -31,17 +31,7 @@ pub struct Proposal {
 }
 
 /// One revision, as watchers see it. A rejected command has a revision too, mostly without changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WatchEvent {
-    /// The revision.
-    pub revision: Revision,
-    /// Its time.
-    pub time: Timestamp,
-    /// The caller of its command.
-    pub caller: Caller,
-    /// The changed rows in key order, each with the row before.
-    pub changes: Arc<[RowChange]>,
-}
+pub type WatchEvent = Arc<JournalRow>;
 
 /// Leadership as this node knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,12 +98,6 @@ pub trait Ledger: Clone + Send + Sync + 'static {
     /// # Errors
     /// [`WatchError::Compacted`] when this node no longer has the next revision.
     fn watch(&self, after: Revision) -> Result<WatchStream, WatchError>;
-
-    /// One revision with its command and outcome; `None` if this node's journal does not have it.
-    ///
-    /// # Errors
-    /// The store's fault.
-    fn journal_row(&self, revision: Revision) -> Result<Option<crate::JournalRow>, storage::Fault>;
 
     /// The newest applied revision; changes after each applied entry.
     fn applied(&self) -> watch::Receiver<Revision>;

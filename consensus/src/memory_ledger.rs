@@ -3,21 +3,17 @@
 //! Tests and dry runs use it. It commits each command at once, in the order of the calls.
 
 use crate::{
-    Error, JournalRow, Leadership, Leases, Ledger, Proposal, QuorumConfirmation, WatchError,
-    WatchEvent, WatchStream,
+    Error, Leadership, Leases, Ledger, Proposal, QuorumConfirmation, WatchError, WatchEvent,
+    WatchStream,
     ledger::publish::{PublishedState, RingLimits, wait_for},
     log::entry::{self, QueuedCommand},
 };
 use model::{Clock, NodeId, Outcome, Revision, State};
 use std::{
-    collections::VecDeque,
     sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
-
-/// Revisions that are kept with their commands.
-const ROWS_MAX: usize = 4_096;
 
 /// A ledger in one process. Clones share it.
 #[derive(Clone)]
@@ -38,7 +34,6 @@ struct Inner {
     lag: Mutex<Duration>,
     wait_delay: Mutex<Duration>,
     failures: Mutex<Vec<Error>>,
-    rows: Mutex<VecDeque<JournalRow>>,
     rule_panic: Mutex<Option<crate::RulePanic>>,
 }
 
@@ -86,7 +81,6 @@ impl MemoryLedger {
             lag: Mutex::default(),
             wait_delay: Mutex::default(),
             failures: Mutex::default(),
-            rows: Mutex::default(),
             rule_panic: Mutex::default(),
         };
         let ledger = Self { inner: Arc::new(inner) };
@@ -132,23 +126,6 @@ impl MemoryLedger {
         *storage::lock(&self.inner.rule_panic) = Some(panic);
     }
 
-    fn keep_row(&self, step: &entry::AppliedCommand) {
-        let mut rows = storage::lock(&self.inner.rows);
-        if rows.len() == ROWS_MAX {
-            rows.pop_front();
-        }
-        rows.push_back(JournalRow {
-            revision: step.revision,
-            time: step.time,
-            caller: step.queued.caller.clone(),
-            request_id: step.queued.request_id.clone(),
-            command: step.queued.command.clone(),
-            outcome: step.outcome(),
-            events: step.applied.events.clone(),
-            changes: step.applied.changes.clone(),
-        });
-    }
-
     fn confirm_quorum(&self) {
         self.inner.leadership.send_if_modified(|leadership| {
             if leadership.is_leader {
@@ -182,7 +159,6 @@ impl Ledger for MemoryLedger {
             state.globals.applied_index += 1;
             let step = entry::apply_command(state, time, feature_level, queued);
             let outcome = step.outcome();
-            self.keep_row(&step);
             let changes = storage::codec::encode(&step.applied.changes);
             let bytes = changes.map_or(0, |bytes| bytes.len());
             published.publish(vec![(WatchEvent::from(step), bytes)]);
@@ -215,11 +191,6 @@ impl Ledger for MemoryLedger {
 
     fn watch(&self, after: Revision) -> Result<WatchStream, WatchError> {
         self.inner.published.watch(after)
-    }
-
-    fn journal_row(&self, revision: Revision) -> Result<Option<JournalRow>, storage::Fault> {
-        let rows = storage::lock(&self.inner.rows);
-        Ok(rows.iter().rfind(|row| row.revision == revision).cloned())
     }
 
     fn applied(&self) -> watch::Receiver<Revision> {

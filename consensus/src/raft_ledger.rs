@@ -243,6 +243,9 @@ impl RaftLedger {
         let limit = HAND_OVER;
         self.inner.queue.close(Instant::now() + limit).await;
         self.kill().await;
+        if let Err(fault) = self.inner.core.replica.store.write_tail() {
+            tracing::warn!(%fault, "the next start applies the last entries again");
+        }
     }
 
     /// Stops the ledger for a reason found outside of it. [`RaftLedger::stopped`] returns that
@@ -313,11 +316,6 @@ impl Ledger for RaftLedger {
 
     fn watch(&self, after: Revision) -> Result<WatchStream, WatchError> {
         self.inner.core.replica.published.watch(after)
-    }
-
-    fn journal_row(&self, revision: Revision) -> Result<Option<JournalRow>, Fault> {
-        let rows = self.journal(Revision(revision.0.saturating_sub(1)), 1)?;
-        Ok(rows.into_iter().find(|row| row.revision == revision))
     }
 
     fn applied(&self) -> watch::Receiver<Revision> {

@@ -180,13 +180,20 @@ pub(crate) fn feature_level_in_force(state: &State) -> u32 {
 }
 
 impl From<AppliedCommand> for crate::WatchEvent {
-    fn from(step: AppliedCommand) -> Self {
-        Self {
-            revision: step.revision,
-            time: step.time,
-            caller: step.queued.caller,
-            changes: step.applied.changes.into(),
-        }
+    fn from(AppliedCommand { revision, time, queued, applied }: AppliedCommand) -> Self {
+        let QueuedCommand { caller, request_id, command } = queued;
+        let (outcome, events, changes) = (applied.outcome, applied.events, applied.changes.into());
+        let row = crate::JournalRow {
+            revision,
+            time,
+            caller,
+            request_id,
+            command,
+            outcome,
+            events,
+            changes,
+        };
+        Self::new(row)
     }
 }
 

@@ -41,10 +41,14 @@ use tokio::{
 /// caller has most likely given up.
 const WAITS_MAX: u32 = 4;
 
-/// With this many hosts, the cluster's own work gathers for [`GATHER`]. Each entry costs every node a sync and a write
-/// to the store. An operator's proposal ends the wait, and so does one with much work.
+/// With this many hosts, the cluster's own work gathers for [`GATHER`]. Each entry costs every node a sync.
+/// An operator's proposal ends the wait, and so does one with much work.
 const GATHER_FROM_HOSTS: usize = 64;
 const GATHER: Duration = Duration::from_millis(20);
+
+/// A further entry starts only after the one before it has taken this long, as it does with distant peers or slow disks.
+/// While the processor is the limit, it would only make the entries smaller.
+const OVERLAP_AFTER: Duration = Duration::from_millis(8);
 
 /// The outcome of an entry that is not committed after this time is unknown.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -250,7 +254,7 @@ impl QueueWorker {
         mut state: watch::Receiver<QueueState>,
         seen: watch::Sender<(QueueState, usize)>,
     ) {
-        let mut under_way = FuturesUnordered::new();
+        let (mut under_way, mut overlap_at) = (FuturesUnordered::new(), Instant::now());
         loop {
             let now = *state.borrow_and_update();
             if now == QueueState::Closed {
@@ -261,14 +265,22 @@ impl QueueWorker {
                 under_way.len() < self.config.entries_in_flight_max && now == QueueState::Open;
             let gather =
                 || if self.log.hosts() < GATHER_FROM_HOSTS { Duration::ZERO } else { GATHER };
+            let not_before = (!under_way.is_empty()).then_some(overlap_at);
+            let is_due = async {
+                self.pending.some(gather).await;
+                if let Some(time) = not_before {
+                    tokio::time::sleep_until(time).await;
+                }
+            };
             tokio::select! {
                 biased;
                 Some(()) = under_way.next(), if !under_way.is_empty() => {}
                 Ok(()) = state.changed() => {}
-                () = self.pending.some(gather), if room => {
+                () = is_due, if room => {
                     let (entry, answers) = self.gather();
                     if !answers.is_empty() {
                         under_way.push(self.commit(entry, answers));
+                        overlap_at = Instant::now() + OVERLAP_AFTER;
                     }
                 }
                 else => return,

@@ -1,28 +1,26 @@
 //! The [`Kv`] store: the journal, and the position of the state in the log.
 //!
-//! Each log entry is one batch, so they agree after any crash. The position tells a start how far
+//! One batch has both, so they agree after any crash. The position tells a start how far
 //! the log is committed, and which hash the state has there. The store is only a copy: if it is
 //! missing, damaged or has the wrong hash, the node empties it and rebuilds it from snapshot and
 //! log. The journal is the history for watches, audits and reads of past revisions. After a rebuild
-//! it starts at the snapshot. `journal` has its format and limits.
+//! it starts at the snapshot. `journal` has its format and limits, and `tail` decides when a batch is due.
 
 mod journal;
 mod migration;
+mod tail;
 
 pub use journal::JournalRow;
 pub(crate) use journal::{JournalLimits, JournalSize};
 
-use crate::{
-    log::entry::AppliedCommand,
-    state::{
-        TURN_ROWS,
-        position::{Position, StoredPosition, VersionedPosition, WRITES_HASH_FORMAT},
-    },
+use crate::state::{
+    TURN_ROWS,
+    position::{Position, StoredPosition, VersionedPosition, WRITES_HASH_FORMAT},
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use migration::StoreLayout;
-use model::{PlantedBug, State};
+use model::{PlantedBug, Revision, State};
 use serde::{Deserialize, Serialize};
 use std::{
     ops::ControlFlow,
@@ -112,6 +110,8 @@ pub(crate) struct StateStore {
     /// The current size of the journal.
     journal_size: Arc<Mutex<JournalSize>>,
     layout: Arc<Mutex<StoreLayout>>,
+    /// It is locked before `journal_size`.
+    tail: Arc<Mutex<tail::Tail>>,
     /// The failpoints of the disk beside the store.
     points: Failpoints,
 }
@@ -120,8 +120,8 @@ impl StateStore {
     /// Opens the state in a store. If the size of the journal is not stored, it is counted.
     pub(crate) fn open(kv: Arc<dyn AnyKv>, limits: JournalLimits) -> Result<Self, Fault> {
         let journal_only = kv.format()? >= kv::FORMAT_JOURNAL_ONLY;
-        let (journal_size, layout, points) = Default::default();
-        let store = Self { kv, limits, journal_size, layout, points };
+        let (journal_size, layout, tail, points) = Default::default();
+        let store = Self { kv, limits, journal_size, layout, tail, points };
         store.layout(|layout| layout.journal_only = journal_only);
         let journal_size = match store.position()? {
             Some((_, Some(journal_size))) => journal_size,
@@ -187,34 +187,27 @@ impl StateStore {
         })
     }
 
-    /// Stores the changes of an entry. They are visible at return, and durable some time later.
-    /// Returns the size of each command's journal row, in bytes.
-    pub(crate) fn write(
-        &self,
-        position: &Position,
-        steps: &[AppliedCommand],
-    ) -> Result<Vec<usize>, Fault> {
-        let rows: u64 = steps.iter().map(|step| step.applied.changes.len() as u64).sum();
-        self.layout(|layout| layout.rows_to_replay += rows);
+    /// Stores encoded rows of the journal, with the position after them. They are durable some time later.
+    fn write_batch(&self, position: &Position, rows: Vec<(Revision, Bytes)>) -> Result<(), Fault> {
         self.noted(self.journal_size(|current| {
             let mut journal_size = *current;
             let mut batch = Batch::new();
             if PlantedBug::JournalAfterState.is_planted() {
                 let mut after = Batch::new();
-                let sizes = self.put_journal(&mut after, &mut journal_size, steps)?;
+                self.put_journal(&mut after, &mut journal_size, rows)?;
                 self.advance(&mut batch, position, journal_size)?;
                 self.kv.apply(batch)?;
                 self.kv.apply(after)?;
                 *current = journal_size;
-                return Ok(sizes);
+                return Ok(());
             }
-            let sizes = self.put_journal(&mut batch, &mut journal_size, steps)?;
+            self.put_journal(&mut batch, &mut journal_size, rows)?;
             self.advance(&mut batch, position, journal_size)?;
             self.points.check(Failpoint::StoreBeforeBatch)?;
             self.kv.apply(batch)?;
             self.points.reach(Failpoint::StoreAfterBatch);
             *current = journal_size;
-            Ok(sizes)
+            Ok(())
         }))
     }
 
@@ -242,6 +235,7 @@ impl StateStore {
     /// Empties the store, and gives it the newest format. The position goes first, so that the rest counts for nothing
     /// after a crash.
     pub(crate) async fn clear(&self) -> Result<(), Fault> {
+        self.write_tail()?;
         let mut batch = kv::format_batch(kv::FORMAT_JOURNAL_ONLY)?;
         batch.remove(KeyPrefix::Meta.key(POSITION));
         self.kv.apply(batch)?;
@@ -268,6 +262,7 @@ impl StateStore {
 
     /// Makes all writes durable.
     pub(crate) async fn sync(&self) -> Result<(), Fault> {
+        self.write_tail()?;
         self.points.attempt(Failpoint::StoreBeforeSync).await?;
         self.kv.sync().await?;
         self.points.pass(Failpoint::StoreAfterSync).await;

@@ -1,6 +1,6 @@
 //! Periodic work of every node, every `duty_ms`.
 //!
-//! - Every node triggers snapshots, purges its log, and sends its clock to the leader.
+//! - Every node writes the tail of its journal, triggers snapshots, purges its log, and sends its clock to the leader.
 //! - Every node confirms through the leader that it belongs to a majority. That limits its leases.
 //! - The leader marks nodes as alive or lost, and raises the feature level once every node knows
 //!   the next one.
@@ -10,7 +10,7 @@
 //! (`ledger::leases`).
 
 use crate::{
-    Member, Method,
+    Member, Method, StopReason,
     config::FORWARD,
     log::entry,
     raft::{
@@ -48,6 +48,9 @@ pub(crate) async fn run(core: Arc<LedgerCore>, reads: ReadIndex) {
         let applied = *core.replica.applied_index.borrow();
         if applied != changed.0 {
             changed = (applied, Instant::now());
+        }
+        if let Err(fault) = core.replica.store.write_idle_tail() {
+            core.stop(StopReason::Fatal(fault.to_string()));
         }
         snapshot(&core, changed.1.elapsed() >= QUIET, &mut after_panics).await;
         log_purge::purge(&core).await;

@@ -104,7 +104,8 @@ impl JournalReader {
     }
 
     fn shown(&self, event: WatchEvent) -> JournalEntry {
-        let WatchEvent { revision, time, mut caller, mut changes } = event;
+        let (revision, time) = (event.revision, event.time);
+        let (mut caller, mut changes) = (event.caller.clone(), event.changes.clone());
         let Some(own) = &self.audience.tenant else {
             return JournalEntry { revision, time, caller: ShownCaller(caller), changes };
         };

@@ -176,17 +176,17 @@ impl ReplicaState {
         // Check before storing: a newer build must find the state from before this entry.
         self.need_feature_level(position.globals.feature_level)?;
         points.check(Failpoint::ApplyBeforeStore)?;
-        let sizes = self.store.write(&position, &steps)?;
+        let answers = steps.iter().map(AppliedCommand::outcome).collect();
+        let events: Vec<_> = steps.into_iter().map(WatchEvent::from).collect();
+        let sizes = self.store.write(&position, &events)?;
         points.reach(Failpoint::ApplyBeforePublish);
         if let Some(applied) = applied(&position) {
             let due = id.index.is_multiple_of(self.config.hash_check_entries);
             let fork = due.then(|| self.fork());
-            let rows = steps.iter().map(|step| step.applied.changes.len()).sum();
+            let rows = events.iter().map(|event| event.changes.len()).sum();
             self.detector(|detector| detector.applied(applied, rows, fork));
         }
-        let answers = steps.iter().map(AppliedCommand::outcome).collect();
-        let events = steps.into_iter().map(WatchEvent::from).zip(sizes);
-        self.published.publish(events.collect());
+        self.published.publish(events.into_iter().zip(sizes).collect());
         self.applied_index.send_replace(Some(id.index));
         self.snapshot_trigger.add_entry();
         Ok(Outcomes(answers))

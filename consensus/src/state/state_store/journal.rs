@@ -8,12 +8,13 @@
 //! larger values in files of their own, and those stay in memory whatever the size of its cache.
 
 use super::StateStore;
-use crate::{WatchEvent, ledger::publish::EventHistory, log::entry::AppliedCommand};
+use crate::{WatchEvent, ledger::publish::EventHistory};
+use bytes::Bytes;
 use model::{
     Caller, Command, Event, Outcome, PlantedBug, RequestId, Revision, RowChange, Timestamp,
 };
 use serde::{Deserialize, Serialize};
-use std::ops::ControlFlow;
+use std::{ops::ControlFlow, sync::Arc};
 use storage::{Batch, Failpoint, Fault, codec, keyspace::KeyPrefix};
 
 /// Limits of the journal.
@@ -43,7 +44,7 @@ pub(crate) struct JournalSize {
     pub(crate) oldest: u64,
 }
 
-/// Rows removed with one entry, in addition to the number it adds. So the journal shrinks gradually
+/// Rows removed with one batch, in addition to the number it adds. So the journal shrinks gradually
 /// after its limit was lowered.
 const SURPLUS_ROWS_MAX: usize = 64;
 
@@ -67,31 +68,13 @@ pub struct JournalRow {
     pub outcome: Outcome,
     /// The events.
     pub events: Vec<Event>,
-    /// The changed rows, before and after.
-    pub changes: Vec<RowChange>,
+    /// The changed rows in key order, before and after.
+    pub changes: Arc<[RowChange]>,
 }
 
-#[derive(Deserialize)]
-enum StoredJournalRow {
-    V1(JournalRow),
-}
-
-/// Encodes like [`StoredJournalRow`], but borrows its fields.
-#[derive(Serialize)]
-enum StoredJournalRef<'a> {
-    V1(JournalRef<'a>),
-}
-
-#[derive(Serialize)]
-struct JournalRef<'a> {
-    revision: Revision,
-    time: Timestamp,
-    caller: &'a Caller,
-    request_id: &'a Option<RequestId>,
-    command: &'a Command,
-    outcome: &'a Outcome,
-    events: &'a [Event],
-    changes: &'a [RowChange],
+#[derive(Serialize, Deserialize)]
+enum StoredJournalRow<R> {
+    V1(R),
 }
 
 fn journal_key(revision: Revision) -> Vec<u8> {
@@ -118,7 +101,7 @@ fn revision_of(key: &[u8]) -> Result<(u64, bool), Fault> {
     Ok((revision, key.len() == 9))
 }
 
-fn put_parts(batch: &mut Batch, revision: Revision, row: &[u8]) -> Result<(), Fault> {
+fn put_parts(batch: &mut Batch, revision: Revision, row: Bytes) -> Result<(), Fault> {
     let too_large = || {
         let (bytes, bytes_max) = (row.len() as u64, (PART_BYTES * usize::from(u16::MAX)) as u64);
         Fault::TooLarge { what: "journal row", bytes, bytes_max }
@@ -128,9 +111,13 @@ fn put_parts(batch: &mut Batch, revision: Revision, row: &[u8]) -> Result<(), Fa
             0 => journal_key(revision),
             part => part_key(revision, part),
         };
-        batch.put(key, bytes.to_vec());
+        batch.put(key, row.slice_ref(bytes));
     }
     Ok(())
+}
+
+pub(super) fn encode(row: &JournalRow) -> Result<Vec<u8>, Fault> {
+    codec::encode(&StoredJournalRow::V1(row))
 }
 
 fn decode(row: &[u8]) -> Result<JournalRow, Fault> {
@@ -139,42 +126,28 @@ fn decode(row: &[u8]) -> Result<JournalRow, Fault> {
 }
 
 impl StateStore {
-    /// Adds the rows of an entry to its batch, and removes the oldest rows over the limits. Returns
-    /// the size of each row in bytes.
+    /// Adds encoded rows to a batch, and removes the oldest rows over the limits.
     pub(super) fn put_journal(
         &self,
         batch: &mut Batch,
         journal_size: &mut JournalSize,
-        steps: &[AppliedCommand],
-    ) -> Result<Vec<usize>, Fault> {
-        let mut sizes = Vec::with_capacity(steps.len());
-        let Some(first) = steps.first().map(|step| step.revision) else { return Ok(sizes) };
+        rows: Vec<(Revision, Bytes)>,
+    ) -> Result<(), Fault> {
+        let Some(&(first, _)) = rows.first() else { return Ok(()) };
         if journal_size.rows == 0 {
             journal_size.oldest = first.0;
         }
-        for step in steps {
-            let row = StoredJournalRef::V1(JournalRef {
-                revision: step.revision,
-                time: step.time,
-                caller: &step.queued.caller,
-                request_id: &step.queued.request_id,
-                command: &step.queued.command,
-                outcome: &step.applied.outcome,
-                events: &step.applied.events,
-                changes: &step.applied.changes,
-            });
-            let row = codec::encode(&row)?;
+        let removed_max = rows.len() + SURPLUS_ROWS_MAX;
+        for (revision, row) in rows {
             journal_size.rows += 1;
             journal_size.bytes += row.len() as u64;
-            sizes.push(row.len());
-            let skipped = step.revision.0.is_multiple_of(PLANTED_SKIP)
+            let skipped = revision.0.is_multiple_of(PLANTED_SKIP)
                 && PlantedBug::SkipJournalEntry.is_planted();
             if !skipped {
-                put_parts(batch, step.revision, &row)?;
+                put_parts(batch, revision, row)?;
             }
         }
-        self.prune(batch, journal_size, (first, steps.len() + SURPLUS_ROWS_MAX))?;
-        Ok(sizes)
+        self.prune(batch, journal_size, (first, removed_max))
     }
 
     /// Removes the oldest rows below `end` while the journal is over its limits, at most `rows_max`
@@ -250,6 +223,7 @@ impl StateStore {
         after: Revision,
         (max, bytes_max): (usize, usize),
     ) -> Result<Vec<JournalRow>, Fault> {
+        self.write_tail()?;
         self.noted(self.read_journal(after, (max, bytes_max)))
     }
 
@@ -295,17 +269,11 @@ impl StateStore {
 impl EventHistory for StateStore {
     fn page(&self, after: Revision, max: (usize, usize)) -> Result<Vec<WatchEvent>, Fault> {
         self.points.reach(Failpoint::WatchBeforeCatchUp);
-        let rows = self.journal(after, max)?;
-        let event = |row: JournalRow| WatchEvent {
-            revision: row.revision,
-            time: row.time,
-            caller: row.caller,
-            changes: row.changes.into(),
-        };
-        Ok(rows.into_iter().map(event).collect())
+        Ok(self.journal(after, max)?.into_iter().map(Arc::new).collect())
     }
 
     fn oldest(&self) -> Option<Revision> {
+        self.write_tail().ok()?;
         let (from, to) = KeyPrefix::Journal.bounds();
         let first = self.kv.range(&from, &to, 1).ok()?;
         let (key, _) = first.first()?;

@@ -77,6 +77,7 @@ impl StateStore {
 
     /// Lets a release before 0.15 open a store that this one has begun. That release rebuilds it.
     pub(crate) async fn give_back(&self, feature_level: u32) -> Result<(), Fault> {
+        self.write_tail()?;
         if self.is_journal_only() && feature_level < 15 {
             self.journal_size(|_| {
                 let mut batch = kv::format_batch(FORMAT_WITH_STATE)?;

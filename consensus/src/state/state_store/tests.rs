@@ -1,8 +1,11 @@
 //! Stored positions of every format, old rows, and the journal's limits.
 
 use super::*;
-use crate::log::raft_types::{LogId, StoredMembership};
-use model::{Caller, Command, Globals, Key, NodeId, Outcome, Reply, Revision, Row, Timestamp};
+use crate::log::{
+    entry::AppliedCommand,
+    raft_types::{LogId, StoredMembership},
+};
+use model::{Caller, Command, Globals, Key, NodeId, Outcome, Reply, Row, Timestamp};
 use storage::kv::{
     KvFactory,
     simulated::{SimulatedKvConfig, SimulatedKvFactory},
@@ -111,7 +114,7 @@ fn large_journal_row_is_stored_in_parts_and_removed_as_a_whole() {
         let (labels, annotations) = Default::default();
         let draft = model::Draft { name, labels, annotations, if_revision: None };
         step.queued.command = Command::ApplyTenant { draft, display_name: note };
-        store.write(&position(), &[step]).unwrap();
+        store.write(&position(), &[step.into()]).unwrap();
         assert_eq!(store.stored_journal_size().unwrap(), store.count_journal().unwrap());
     }
     let rows = store.journal(Revision(0), (100, usize::MAX)).unwrap();
@@ -140,7 +143,7 @@ fn journal_row_that_is_removed_during_a_read_is_not_damage() {
         let (labels, annotations) = Default::default();
         let draft = model::Draft { name, labels, annotations, if_revision: None };
         large.queued.command = Command::ApplyTenant { draft, display_name: "x".repeat(10_000) };
-        store.write(&position(), &[large, step(2, 1)]).unwrap();
+        store.write(&position(), &[large.into(), step(2, 1).into()]).unwrap();
         let (from, to) = KeyPrefix::Journal.bounds();
         let mut batch = Batch::new();
         batch.remove(Kv::range(&kv, &from, &to, 3).unwrap().swap_remove(part).0);
@@ -158,7 +161,7 @@ fn journal_without_stored_size_is_counted_and_shrinks_step_by_step_to_a_lower_li
     kv.apply(kv::format_batch(kv::FORMAT_JOURNAL_ONLY).unwrap()).unwrap();
     let store = StateStore::open(kv.clone(), JournalLimits::none()).unwrap();
     for revision in 1..=300 {
-        store.write(&position(), &[step(revision, 1)]).unwrap();
+        store.write(&position(), &[step(revision, 1).into()]).unwrap();
     }
     let full = store.stored_journal_size().unwrap();
     assert_eq!((full.rows, full.oldest), (300, 1));
@@ -171,7 +174,7 @@ fn journal_without_stored_size_is_counted_and_shrinks_step_by_step_to_a_lower_li
     let store = StateStore::open(kv, limits).unwrap();
     let mut rows = vec![store.count_journal().unwrap().rows];
     for revision in 301..=310 {
-        store.write(&position(), &[step(revision, 1)]).unwrap();
+        store.write(&position(), &[step(revision, 1).into()]).unwrap();
         let journal_size = store.stored_journal_size().unwrap();
         assert_eq!(journal_size, store.count_journal().unwrap(), "the count is right");
         rows.push(journal_size.rows);
@@ -181,9 +184,33 @@ fn journal_without_stored_size_is_counted_and_shrinks_step_by_step_to_a_lower_li
     assert!(store.stored_journal_size().unwrap().bytes <= limits.bytes_max, "{rows:?}");
     assert_eq!(store.journal_bounds().unwrap().map(|(_, newest)| newest), Some(310));
     // The newest entry stays, however large it is.
-    let many: Vec<AppliedCommand> = (311..=600).map(|revision| step(revision, 1)).collect();
+    let many: Vec<_> = (311..=600).map(|revision| step(revision, 1).into()).collect();
     store.write(&position(), &many).unwrap();
     store.write(&position(), &[]).unwrap();
     let journal_size = store.stored_journal_size().unwrap();
     assert_eq!((journal_size.oldest, journal_size.rows), (311, 290));
+}
+
+#[test]
+fn entries_in_quick_succession_share_a_batch_with_their_position_and_reads_see_them() {
+    let kv = SimulatedKvFactory::new(SimulatedKvConfig::default()).open().unwrap();
+    Kv::apply(&kv, kv::format_batch(kv::FORMAT_JOURNAL_ONLY).unwrap()).unwrap();
+    let open = || StateStore::open(Arc::new(kv.clone()), JournalLimits::none()).unwrap();
+    let store = open();
+    let write = |revision, time| {
+        let mut position = Position { membership: Default::default(), ..position() };
+        (position.globals.revision, position.globals.time) = (Revision(revision), Timestamp(time));
+        store.write(&position, &[step(revision, 1).into()]).unwrap();
+    };
+    // The revisions of position and journal that a start would find.
+    let stored = || {
+        let position = open().position().unwrap().unwrap().0.position;
+        (position.globals.revision.0, open().journal_bounds().unwrap().unwrap().1)
+    };
+    for (revision, time, newest) in [(1, 1_000, 1), (2, 1_050, 1), (3, 1_100, 3), (4, 1_101, 3)] {
+        write(revision, time);
+        assert_eq!(stored(), (newest, newest));
+    }
+    assert_eq!(store.journal(Revision(0), (9, usize::MAX)).unwrap().len(), 4);
+    assert_eq!(stored(), (4, 4));
 }

@@ -1,14 +1,10 @@
 //! Derives the stream of changes from the journal.
 //!
-//! The watch tells the caller and the changed rows of each revision, which rules out nearly all of them. Only the others
-//! are read with their command.
+//! The caller and the changed rows of a revision rule out nearly all of them.
 
-use crate::{
-    audit_log::{
-        commands::describe,
-        entry::{Entry, Position},
-    },
-    blocking::aside,
+use crate::audit_log::{
+    commands::describe,
+    entry::{Entry, Position},
 };
 use consensus::{AnyLedger, JournalRow, Ledger, WatchError, WatchEvent};
 use model::{
@@ -17,14 +13,11 @@ use model::{
     VolumeCommand,
 };
 use std::collections::BTreeMap;
-use storage::Fault;
 
 /// Revisions that one call reads. It returns early once it has as many records.
 const REVISIONS_MAX: usize = 4_096;
 /// Other tasks get a turn after this many revisions.
 const TURN_REVISIONS: usize = 64;
-/// A revision with more changed rows is decoded on another thread.
-const LARGE_CHANGES: usize = 256;
 
 /// The reason why a read of the journal has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +37,7 @@ pub(super) struct Tail {
     pub(super) end: End,
 }
 
-pub(super) async fn tail(ledger: &AnyLedger, after: u64) -> Result<Tail, Fault> {
+pub(super) async fn tail(ledger: &AnyLedger, after: u64) -> Tail {
     let mut tail = Tail { entries: Vec::new(), through: after, end: End::More };
     let mut events = ledger.watch(Revision(after));
     for read in 1..=REVISIONS_MAX {
@@ -54,7 +47,6 @@ pub(super) async fn tail(ledger: &AnyLedger, after: u64) -> Result<Tail, Fault> 
         };
         let event = match next {
             Some(Ok(event)) => event,
-            None | Some(Err(_)) if tail.end != End::More => break,
             Some(Err(WatchError::Compacted { oldest })) => {
                 tail.end = End::Missing(oldest);
                 break;
@@ -66,16 +58,9 @@ pub(super) async fn tail(ledger: &AnyLedger, after: u64) -> Result<Tail, Fault> 
             }
         };
         if may_have_records(&event) {
-            match read_row(ledger, &event).await? {
-                // The watch may reach further back than a short journal.
-                None => tail.end = End::Missing(event.revision.next()),
-                Some(_) if tail.end != End::More => break,
-                Some(entries) => tail.entries.extend(entries),
-            }
+            tail.entries.extend(ledger.read(|state| entries_of(&event, state)));
         }
-        if tail.end == End::More {
-            tail.through = event.revision.0;
-        }
+        tail.through = event.revision.0;
         if tail.entries.len() >= REVISIONS_MAX {
             break;
         }
@@ -83,7 +68,7 @@ pub(super) async fn tail(ledger: &AnyLedger, after: u64) -> Result<Tail, Fault> 
             tokio::task::yield_now().await;
         }
     }
-    Ok(tail)
+    tail
 }
 
 /// The time of a revision, or of the last one if the journal does not have it.
@@ -105,23 +90,6 @@ fn may_have_records(event: &WatchEvent) -> bool {
             _ => false,
         }),
     }
-}
-
-async fn read_row(ledger: &AnyLedger, event: &WatchEvent) -> Result<Option<Vec<Entry>>, Fault> {
-    let (ledger, revision) = (ledger.clone(), event.revision);
-    let read = move || -> Result<Option<Vec<Entry>>, Fault> {
-        let row = match ledger.journal_row(revision) {
-            // Another attempt would fail too. Another node may have its records.
-            Err(fault) if fault.is_corrupt() => None,
-            row => row?,
-        };
-        Ok(row.map(|row| ledger.read(|state| entries_of(&row, state))))
-    };
-    if event.changes.len() <= LARGE_CHANGES {
-        return read();
-    }
-    let read = aside(read).await;
-    read.map_err(|status| Fault::Stopped { what: "audit log", detail: status.message().into() })?
 }
 
 /// The records of one revision. `state` is that revision's, or a later one.

@@ -192,7 +192,7 @@ impl Keeper {
         self.folder.prune(clock.min(last).0).await?;
         // These come first, because the journal does not have them.
         self.write_own(now.0).await?;
-        let tail = tail(&self.context.ledger, self.folder.head(CHANGES).through).await?;
+        let tail = tail(&self.context.ledger, self.folder.head(CHANGES).through).await;
         self.folder.append(CHANGES, &tail.entries).await?;
         self.folder.edit_head(CHANGES, |head| head.through = head.through.max(tail.through));
         self.context.audit.shared().is_ready = tail.end != End::More;
@@ -348,7 +348,7 @@ impl Keeper {
             return Ok(());
         }
         // A full journal loses a revision with each new one, so it is read before the wait for the disk.
-        let kept = tail(&self.context.ledger, through).await?;
+        let kept = tail(&self.context.ledger, through).await;
         // The head is saved later than the records, so a copied folder may have records beyond `after`.
         let recorded = if end.1 > 0 { after.max(end.0) } else { after };
         let time_ms = time_of(&self.context.ledger, oldest).0;

@@ -53,11 +53,12 @@ fn names(all: &[String]) -> String {
 impl Volumes {
     /// The warnings about the data of a drain that is about to begin.
     pub(crate) async fn warnings_of_drain(&self, command: &Command) -> Vec<v1::Warning> {
-        let Command::CordonHost { tenant, host, drain, .. } = command else {
-            return Vec::new();
+        let (tenant, host) = match command {
+            Command::CordonHost { tenant, host, drain, .. } if **drain => (tenant, host),
+            _ => return Vec::new(),
         };
         let mut state = self.0.context.ledger.read(State::clone);
-        if !**drain || state.volumes_on(tenant, host).next().is_none() {
+        if state.volumes_on(tenant, host).next().is_none() {
             return Vec::new();
         }
         let warning = |code: &str, message| v1::Warning {
