@@ -8,10 +8,10 @@ use agent::{
     drivers::fake::FakeHost,
 };
 use anyhow::Result;
-use api::Tcp;
 use identity::{CertificateRequest, Entropy, JoinToken, Principal, SystemEntropy};
 use model::{Clock, DriverKind, HostProfile, Name, Resources};
 use nix::sys::socket::{Shutdown, SockaddrStorage, getpeername, shutdown};
+use outbound::ControlNetwork;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeSet,
@@ -127,15 +127,16 @@ async fn machine(
     config.work.probe_every_ms = PROBE_EVERY_MS;
     let join =
         JoinOptions { token: token.parse::<JoinToken>()?, host: Name::new(&format!("h{number}"))? };
+    let network = ControlNetwork::for_agent();
     let turn = joining.acquire().await?;
     let request = CertificateRequest::generate(&Principal::Node { id: 0 })?;
-    let bundle = enrol(&Tcp::default(), &config, (&join, request), (&clock, &*entropy)).await?;
+    let bundle = enrol(&network, &config, (&join, request), (&clock, &*entropy)).await?;
     drop(turn);
     let secrets = (Arc::new(bundle.sealing_keys().key(&[])), entropy);
     let known = (config.servers.clone(), config.session.servers_max);
     let wire = (super::control::time(), config.wire);
     let control_nodes = Arc::new(ControlNodePool::new(
-        Tcp::default(),
+        network,
         identity::RotatingCertificate::new(bundle),
         wire,
         known,

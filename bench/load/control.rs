@@ -208,31 +208,23 @@ impl ControlCluster {
             .fold((0, 0), |(term, sessions), own| (own.term.max(term), sessions + own.sessions)))
     }
 
-    fn proc_files(&self, name: &str) -> Result<Vec<String>> {
-        let read = |node: &Child| {
-            let pid = node.id().context("a control node has ended")?;
-            Ok(fs::read_to_string(format!("/proc/{pid}/{name}"))?)
-        };
-        self.nodes.iter().map(read).collect()
-    }
-
     /// Processor time of all nodes so far, in seconds.
     pub(crate) fn cpu_s(&self) -> Result<f64> {
-        let files = self.proc_files("stat")?;
-        let after_name = files.iter().filter_map(|stat| Some(stat.rsplit_once(')')?.1));
-        let ticks = after_name.flat_map(|fields| fields.split_whitespace().skip(11).take(2));
-        Ok(ticks.map(str::parse::<f64>).sum::<Result<f64, _>>()? / TICKS_PER_SECOND)
+        cpu_s(&self.nodes)
     }
 
     /// The most resident memory that a node has had.
     pub(crate) fn memory_mib(&self) -> Result<f64> {
-        let kib = self.proc_files("status")?.iter().map(|status| sum_after(status, "VmHWM:")).max();
+        let kib = proc_files(&self.nodes, "status")?
+            .iter()
+            .map(|status| sum_after(status, "VmHWM:"))
+            .max();
         Ok(kib.unwrap_or_default() as f64 / 1_024.0)
     }
 
     /// The resident memory of all nodes together, now.
     pub(crate) fn resident_mib(&self) -> Result<f64> {
-        Ok(sum_after(&self.proc_files("status")?.concat(), "VmRSS:") as f64 / 1_024.0)
+        Ok(sum_after(&proc_files(&self.nodes, "status")?.concat(), "VmRSS:") as f64 / 1_024.0)
     }
 
     /// Bytes that the open connections of the client ports have received and sent so far, with headers.
@@ -263,6 +255,25 @@ impl ControlCluster {
     pub(crate) fn losses(&self) -> Result<usize> {
         self.logged("a host is out of contact")
     }
+}
+
+fn proc_files<'a>(
+    processes: impl IntoIterator<Item = &'a Child>,
+    name: &str,
+) -> Result<Vec<String>> {
+    let read = |process: &Child| {
+        let pid = process.id().context("a process has ended")?;
+        Ok(fs::read_to_string(format!("/proc/{pid}/{name}"))?)
+    };
+    processes.into_iter().map(read).collect()
+}
+
+/// Processor time of these processes so far, in seconds.
+pub(crate) fn cpu_s<'a>(processes: impl IntoIterator<Item = &'a Child>) -> Result<f64> {
+    let files = proc_files(processes, "stat")?;
+    let after_name = files.iter().filter_map(|stat| Some(stat.rsplit_once(')')?.1));
+    let ticks = after_name.flat_map(|fields| fields.split_whitespace().skip(11).take(2));
+    Ok(ticks.map(str::parse::<f64>).sum::<Result<f64, _>>()? / TICKS_PER_SECOND)
 }
 
 /// The sum of the numbers that follow `field` in `text`.

@@ -19,6 +19,9 @@ use tokio::time::{Instant, sleep};
 /// Time between two reads of one kind during a rollout.
 const READ_PAUSE: Duration = Duration::from_millis(750);
 
+/// Time between two lines of progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+
 /// Overviews whose processor time is measured.
 const OVERVIEWS: u32 = 10;
 
@@ -90,6 +93,7 @@ pub(crate) async fn run(
     let mut control = ControlCluster::start(program, cores, &options.settings).await?;
     control.folder.disable_cleanup(options.keep);
     eprintln!("{sites} sites in {}", control.folder.path().display());
+    announce("register hosts and clusters");
     register(&control, sites).await?;
     make_image(&control, options.image_mb).await?;
     let first_term = control.term_and_sessions().await?.0;
@@ -106,6 +110,11 @@ pub(crate) async fn run(
         troubled.take(10).for_each(|row| eprintln!("{row}"));
     }
     Ok((trial.figures, result))
+}
+
+/// Names the step that begins, below the figures so far.
+fn announce(step: &str) {
+    eprintln!("     ...  {step}");
 }
 
 async fn register(control: &ControlCluster, sites: u32) -> Result<()> {
@@ -134,6 +143,7 @@ async fn make_image(control: &ControlCluster, size_mb: usize) -> Result<()> {
 impl Trial<'_> {
     async fn steps(&mut self, first_term: u64) -> Result<()> {
         let jobs = u64::from(self.sites) * u64::from(self.options.deployments);
+        announce("join");
         let began = Instant::now();
         self.until_steady(0).await?;
         self.figures.note(Measurement::Join, began.elapsed().as_secs_f64());
@@ -143,6 +153,7 @@ impl Trial<'_> {
         ];
         let versions = if self.options.idle { 1 } else { rollouts.len() };
         for (version, time, cost) in rollouts.into_iter().take(versions) {
+            announce(&format!("roll out version {version}"));
             let (began, cpu_s) = (Instant::now(), self.control.cpu_s()?);
             self.roll_out(version).await?;
             self.figures.note(time, began.elapsed().as_secs_f64());
@@ -150,6 +161,7 @@ impl Trial<'_> {
         }
         self.note_downloads().await?;
         self.note_reads();
+        announce("rest");
         self.note_rest().await?;
         self.note_overview().await?;
         self.figures.note(Measurement::Broken, self.control.logged("session ended")? as f64);
@@ -160,6 +172,7 @@ impl Trial<'_> {
             Box::pin(self.disrupt(jobs, first_term)).await?;
         }
         if self.options.metered {
+            announce("rest with metered hosts");
             self.rest_metered().await?;
         }
         let restarted = self.workers.count().await?.starts - versions as u64 * jobs;
@@ -223,8 +236,23 @@ impl Trial<'_> {
     /// Waits until all hosts have a session and a lease, and both they and control know that `jobs` run.
     async fn until_steady(&mut self, jobs: u64) -> Result<()> {
         let (limit, Self { sites, workers, control, .. }) = (self.limit(), self);
+        let began = Instant::now();
+        let mut shown = (began, control.cpu_s()?, workers.cpu_s()?);
         until("all hosts are in contact, and their jobs run", limit, async || {
-            let sessions = control.term_and_sessions().await?.1;
+            let sessions = control.term_and_sessions().await.map(|(_, sessions)| sessions);
+            if shown.0.elapsed() >= PROGRESS_EVERY {
+                let now = (Instant::now(), control.cpu_s()?, workers.cpu_s()?);
+                let percent = 100.0 / (now.0 - shown.0).as_secs_f64();
+                announce(&format!(
+                    "{} s: {} sessions; CPU of control {:.0} %, of the agents {:.0} %",
+                    began.elapsed().as_secs(),
+                    sessions.as_ref().map_or("unknown".to_owned(), u32::to_string),
+                    (now.1 - shown.1) * percent,
+                    (now.2 - shown.2) * percent,
+                ));
+                shown = now;
+            }
+            let sessions = sessions?;
             ensure!(sessions == *sites, "{sessions} sessions");
             let count = workers.count().await?;
             ensure!((count.leased, count.running) == (u64::from(*sites), jobs), "{count:?}");

@@ -2,7 +2,7 @@
 
 use super::{
     agents::HostTotals,
-    control::{ControlCluster, command},
+    control::{ControlCluster, command, cpu_s},
 };
 use anyhow::{Context as _, Result};
 use std::process::Stdio;
@@ -73,6 +73,11 @@ impl Workers {
             sum.downloaded_bytes += own.downloaded_bytes;
         }
         Ok(sum)
+    }
+
+    /// Processor time of all agents so far, in seconds.
+    pub(crate) fn cpu_s(&self) -> Result<f64> {
+        cpu_s(self.0.iter().map(|(child, _)| child))
     }
 
     pub(crate) async fn count(&mut self) -> Result<HostTotals> {

@@ -56,9 +56,18 @@ fn check_fleet(sites: u32) {
 
 #[test]
 fn muster_and_etcd_are_measured_alike() {
-    let Some(table) = table(&["etcd"], "etcd --clients 3 --seconds 1 --kills 1") else { return };
+    let arguments = "etcd --clients 3 --seconds 1 --kills 1 --rounds 1";
+    let Some(table) = table(&["etcd"], arguments) else { return };
     assert!(figure(&table, "writes per second") > 0.0, "{table}");
     assert!(figure(&table, "leader killed") > 0.0, "{table}");
+}
+
+#[test]
+fn muster_is_measured_without_etcd_and_failover() {
+    let arguments = "etcd --clients 3 --seconds 1 --kills 0 --rounds 2 --only-muster";
+    let Some(table) = table(&[], arguments) else { return };
+    assert!(figure(&table, "writes per second") > 0.0, "{table}");
+    assert!(!table.contains("leader killed"), "{table}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Breaks the connections of all agents and restarts all control nodes, while some sites also have a `stop` job.
 
-use super::{READ_PAUSE, Trial};
+use super::{READ_PAUSE, Trial, announce};
 use crate::{agents::DISCONNECT, table::Measurement, workers::tills};
 use anyhow::Result;
 use std::time::Duration;
@@ -8,16 +8,19 @@ use tokio::time::{Instant, sleep};
 
 impl Trial<'_> {
     pub(super) async fn disrupt(&mut self, jobs: u64, first_term: u64) -> Result<()> {
+        announce("deploy `stop` jobs");
         let flags = ["--selector", "till=yes", "--on-disconnect", "stop", "--cpu", "0"];
         self.control.cli(&[&["deploy", "./image", "--name", "till"], &flags[..]].concat()).await?;
         let all = jobs + u64::from(tills(self.sites));
         self.until_steady(all).await?;
         for round in 0..self.options.rounds {
+            announce("all agents reconnect");
             self.reconnect(all).await?;
             // A restart elects a leader, and forgets the peak of the memory.
             if round == 0 {
                 self.note_stability(first_term).await?;
             }
+            announce("all control nodes restart");
             self.restart(all).await?;
         }
         self.control.cli(&["delete", "deployment", "till", "--yes"]).await?;
