@@ -179,6 +179,11 @@ impl<D: Disk> AgentLoop<D> {
     pub(super) fn probe_jobs(&mut self) {
         self.begin_probes(false, |watches, key| !watches.is_quiet(key));
         self.begin_probes(true, |_, _| true);
+        if let Some(store) = &self.tasks.volumes
+            && self.found.values().any(ObservedJob::has_pods)
+        {
+            self.volumes.check_claims(store);
+        }
         if self.rest.awaits_listeners && self.probes.jobs.is_empty() {
             self.find_hidden_ports();
         }

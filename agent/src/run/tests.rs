@@ -1,5 +1,6 @@
 //! The agent's main loop on a fake host without a network: events in, running jobs out.
 
+mod claims;
 mod downloads;
 mod networks;
 

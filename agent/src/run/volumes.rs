@@ -39,6 +39,7 @@ type Deletion = (String, u64);
 pub(super) enum VolumeWorkResult {
     Scan(Scan),
     Deletions(Vec<Deletion>),
+    LostClaims(Option<Vec<VolumeKey>>),
 }
 
 /// The exchange about volumes in the current session.
@@ -65,6 +66,7 @@ pub(super) struct VolumeSync {
     changed_files: (Option<BTreeMap<String, Vec<String>>>, bool),
     scan: JoinSet<VolumeWorkResult>,
     deletions: JoinSet<VolumeWorkResult>,
+    claim_check: JoinSet<VolumeWorkResult>,
     scan_at: Instant,
     delete_at: Instant,
     /// Whether a job has stopped since the last scan began, and whether one had when that scan began.
@@ -102,6 +104,7 @@ impl VolumeSync {
             changed_files: Default::default(),
             scan,
             deletions,
+            claim_check: JoinSet::new(),
             scan_at: now,
             delete_at: now,
             stopped,
@@ -290,6 +293,7 @@ impl VolumeSync {
             biased;
             Some(done) = self.deletions.join_next() => done.ok(),
             Some(done) = self.scan.join_next() => done.ok(),
+            Some(done) = self.claim_check.join_next() => done.ok(),
             else => None,
         }
     }
@@ -318,6 +322,8 @@ impl VolumeSync {
                 self.unsent.extend(new);
                 self.stopped.1 = false;
             }
+            VolumeWorkResult::LostClaims(Some(lost)) => self.lost_claims = lost,
+            VolumeWorkResult::LostClaims(None) => {}
             VolumeWorkResult::Deletions(done) => {
                 for deletion in done {
                     // A scan in progress may have seen the volume.

@@ -178,6 +178,7 @@ impl HelmDriver {
         let is_restless = unready.is_some() || !custom.is_empty() && age_ms < YOUNG_MS;
         let problem = self.problem(job, &release, &all, &mut notes).await.or(unready);
         let pods = all.pods_below(all.of(&release).chain(&custom));
+        self.follow_claims_of(&pods);
         let (problem, image_flaw) = notes.images.judge((spec, &release), (&pods, &all), problem);
         let problem = problem.map(|text| one_line(&self.kubernetes.hidden.remove(&text)));
         let mut crash = None;

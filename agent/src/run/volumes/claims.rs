@@ -1,12 +1,31 @@
-//! Tells control of the claims of charts, once in each session and again when they change.
+//! Tells control of the claims of charts, once in each session and again when they change. Notices lost ones without control.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use api::convert::volume::claim_to_proto;
 use api::v1;
 use model::ClaimFacts;
 
-use super::NAMES_MAX;
+use super::{NAMES_MAX, VolumeSync, VolumeWorkResult};
+use crate::host_files::blocking;
+use crate::volumes::VolumeStore;
+
+impl VolumeSync {
+    /// Begins to look for lost claims. A scan finds them too, but only during a session.
+    pub(in crate::run) fn check_claims(&mut self, store: &Arc<VolumeStore>) {
+        if !self.claim_check.is_empty() {
+            return;
+        }
+        let (store, tenant) = (store.clone(), self.tenant.clone());
+        self.claim_check.spawn(async move {
+            let lost = blocking(move || store.check_claims(&tenant)).await;
+            let lost =
+                lost.inspect_err(|error| tracing::debug!(%error, "could not check the claims"));
+            VolumeWorkResult::LostClaims(lost.ok().flatten())
+        });
+    }
+}
 
 /// The claims as control has them once the news is sent.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use guard::files::write_json;
-use model::{ClaimObstacle, JobKey, Name, VolumeKey};
+use model::{ClaimFacts, ClaimObstacle, JobKey, Name, VolumeKey};
 
 use super::Claim;
 use crate::host_files::load_intact;
@@ -102,19 +102,41 @@ impl VolumeStore {
         }
     }
 
+    /// Registers and returns the claims that stand in for no lost one.
+    fn note_present(
+        &self,
+        tenant: &Name,
+        uids: &mut Uids,
+        existing: &[Claim],
+    ) -> BTreeMap<String, ClaimFacts> {
+        let mut present = BTreeMap::new();
+        for claim in existing.iter().filter(|claim| claim.key.tenant == *tenant) {
+            if !self.lacks(&claim.key, uids, existing) {
+                uids.insert(claim.key.to_string(), claim.needed_uid());
+                present.insert(claim.key.to_string(), claim.facts);
+            }
+        }
+        present
+    }
+
+    /// Registers new claims, and returns the lost ones; `None` while Kubernetes does not answer. Unlike a scan it
+    /// forgets nothing that control has yet to learn.
+    pub(crate) fn check_claims(&self, tenant: &Name) -> io::Result<Option<Vec<VolumeKey>>> {
+        let mut lost = None;
+        self.change_uids(tenant, |uids| {
+            let Some(existing) = self.known_claims() else { return };
+            self.note_present(tenant, uids, &existing);
+            lost = Some(self.lost_among(tenant, uids, &existing));
+        })?;
+        Ok(lost)
+    }
+
     /// Adds the claims to a scan, as Kubernetes has listed them last.
     pub(in crate::volumes) fn scan_claims(&self, tenant: &Name, scan: &mut Scan) -> io::Result<()> {
         let Some(claims) = self.claims.get() else { return Ok(()) };
         self.change_uids(tenant, |uids| {
-            let Some(mut existing) = claims.known() else { return };
-            existing.retain(|claim| claim.key.tenant == *tenant);
-            let mut present = BTreeMap::new();
-            for claim in &existing {
-                if !self.lacks(&claim.key, uids, &existing) {
-                    uids.insert(claim.key.to_string(), claim.needed_uid());
-                    present.insert(claim.key.to_string(), claim.facts);
-                }
-            }
+            let Some(existing) = claims.known() else { return };
+            let present = self.note_present(tenant, uids, &existing);
             let absent = uids.keys().filter(|name| !present.contains_key(*name));
             for name in Vec::from_iter(absent.cloned()) {
                 let Some(key) = VolumeKey::parse(tenant, &name, tenant) else { continue };

@@ -12,8 +12,8 @@ use model::{ChartCleanup, ClaimFacts, ClaimObstacle, JobKey, Name, Slot, VolumeK
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Mutex, Notify, watch};
+use tokio::time::{Instant, timeout};
 
 use super::super::release::HelmRelease;
 use super::super::workloads::{Workloads, identity, text};
@@ -72,6 +72,8 @@ pub(in crate::drivers::helm) struct ClusterClaims {
     pub(super) runtime: Handle,
     pub(super) memory: watch::Sender<Memory>,
     pub(super) surveying: Mutex<()>,
+    /// Makes [`Self::follow`] ask at once.
+    pub(super) wake: Arc<Notify>,
     /// A pause excludes the start and the end of its jobs.
     pub(super) turns: std::sync::Mutex<BTreeMap<JobId, Arc<Mutex<()>>>>,
     pub(super) this: Weak<Self>,
@@ -148,8 +150,11 @@ impl ClusterClaims {
                     tracing::debug!(%error, "could not list the volume claims");
                 }
             }
+            let wake = claims.wake.clone();
             drop(claims);
-            sleep(OFTEN).await;
+            if timeout(OFTEN, wake.notified()).await.is_ok() {
+                asked_at = None;
+            }
         }
     }
 

@@ -47,6 +47,7 @@ impl HelmDriver {
             runtime: Handle::current(),
             memory: Default::default(),
             surveying: Default::default(),
+            wake: Default::default(),
             turns: Default::default(),
             this: this.clone(),
         });
@@ -98,6 +99,15 @@ impl HelmDriver {
     pub(in crate::drivers::helm) async fn survey_claims(&self) -> Result<(), DriverError> {
         let Some((_, claims)) = &self.volumes else { return Ok(()) };
         claims.survey(None).await.map(drop)
+    }
+
+    /// Has the claims listed anew if these pods mount any, because a StatefulSet creates a missing one with its pod.
+    pub(in crate::drivers::helm) fn follow_claims_of(&self, pods: &[&Value]) {
+        if let Some((_, claims)) = &self.volumes
+            && pods.iter().any(|pod| mounted(pod).next().is_some())
+        {
+            claims.wake.notify_one();
+        }
     }
 
     /// Whether the pods of a job are paused for a backup, or not yet ready after that.
