@@ -4262,7 +4262,7 @@ export type VolumesRestore = {
   taken_at?: string;
 };
 
-export type WaitGoal = "update" | "run" | "restart" | "stop" | "canary" | "pin" | "secret" | "rollback";
+export type WaitGoal = "update" | "run" | "restart" | "stop" | "canary" | "pin" | "secret" | "rollback" | "restore";
 
 export type Warning = {
   resource: string;

@@ -3,6 +3,7 @@
 mod pins;
 mod probation;
 mod replaced;
+mod restore;
 mod windows;
 
 use crate::{FleetView, health::awaits_upgrade, rollback};
@@ -61,6 +62,7 @@ impl FleetView<'_> {
                 Some(verdict(Working, Reason::Waiting, text))
             }
             WaitGoal::Pin => Some(self.of_pin(row, change)),
+            WaitGoal::Restore => Some(self.of_restore(row, change)),
             WaitGoal::Stop => Some(self.of_stop(row, &facts, &change.cluster)),
             WaitGoal::Restart => self.of_restart(row, &progress, change.revision),
             WaitGoal::Run if facts.leaving.is_empty() => self

@@ -219,11 +219,9 @@ fn real_restore(story: &mut Story, rows: &str) {
     back_up(story, "true");
     sql(story, "east", "delete from orders");
     muster(story, "volume restore readings/east --yes --wait=5m").ok();
-    until("all tills answer", 120, || {
-        let listed = muster(story, "get endpoints readings -o json").json();
-        let tills = listed["items"].as_array().unwrap().iter();
-        tills.filter_map(|till| answer(till["address"].as_str()?)).count() == SITES.len()
-    });
+    let listed = muster(story, "get endpoints readings -o json").json();
+    let tills = listed["items"].as_array().unwrap().iter();
+    assert_eq!(tills.filter_map(|till| answer(till["address"].as_str()?)).count(), SITES.len());
     assert_eq!(sql(story, "east", "select count(*) from orders"), rows);
     story.steps.done("the dump is restored, and the till returns");
 }

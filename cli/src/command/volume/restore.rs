@@ -3,10 +3,13 @@
 use super::{SHOWN, list, named, need_consent, plain_name};
 use crate::{
     client::request_id,
-    command::{Session, wait::Poll},
+    command::{
+        Session,
+        wait::{Awaited, Poll},
+    },
     failure::{Failure, exit},
     parse,
-    render::{age, count, job_name, number, visible, word},
+    render::{age, count, number, visible, word},
     resource_kind::{ListFilter, ResourceKind},
     retry::CallKind,
 };
@@ -47,7 +50,7 @@ pub struct Arguments {
     /// End a restore that has not succeeded, and return to the earlier data
     #[arg(long, conflicts_with_all = ["backup", "allow_newer", "wait", "from", "dump"])]
     cancel: bool,
-    /// Wait until the data is back and its charts run, at most this long [default: 1h]
+    /// Wait until the data is back and its jobs run, at most this long [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = parse::span, num_args = 0..=1, default_missing_value = "1h", require_equals = true)]
     wait: Option<Duration>,
 }
@@ -178,8 +181,8 @@ fn describe(session: &Session, plan: &v1::VolumesRestore) -> Result<String, Fail
     ))
 }
 
-/// Waits until the restores on a host have filled these volumes, and prints each step. `since` is the revision of the
-/// request. Without volumes it waits for all restores of the host.
+/// Waits until the restores on a host have filled these volumes and their jobs run, and prints each step. `since` is the
+/// revision of the request. Without volumes it waits for all restores of the host.
 pub(in crate::command) async fn wait(
     session: &Session,
     host: &str,
@@ -194,6 +197,9 @@ pub(in crate::command) async fn wait(
             let restoring = rows.iter().filter(|row| row["restore"].is_object());
             volumes.extend(restoring.map(|row| word(&row["name"])));
         }
+        // Their jobs wait for another volume, which the caller reports.
+        let lacking: BTreeSet<_> =
+            rows.iter().filter(|row| row["state"] == "lost").map(place_of).collect();
         rows.retain(|row| volumes.contains(&word(&row["name"])));
         let pending: Vec<&Value> =
             rows.iter().map(|row| &row["restore"]).filter(|own| own.is_object()).collect();
@@ -211,7 +217,8 @@ pub(in crate::command) async fn wait(
         }
         let Some(first) = pending.first() else {
             report(session, host, &rows, (&volumes, since)).await?;
-            return Box::pin(await_charts(session, host, &volumes, poll)).await;
+            let places = &rows.iter().map(place_of).collect::<BTreeSet<_>>() - &lacking;
+            return Box::pin(await_jobs(session, places, since, (poll, span))).await;
         };
         if !poll.again().await {
             let message = format!("after {} s, {}", span.as_secs(), word(&first["text"]));
@@ -221,35 +228,26 @@ pub(in crate::command) async fn wait(
     }
 }
 
-/// Waits for the charts that have these volumes. Their pods take much longer to return than a container does.
-async fn await_charts(
+/// The deployment and the cluster of a volume.
+fn place_of(row: &Value) -> [String; 2] {
+    [&row["deployment"], &row["cluster"]].map(word)
+}
+
+/// Waits until the jobs of these deployments and clusters run again.
+async fn await_jobs(
     session: &Session,
-    host: &str,
-    volumes: &BTreeSet<String>,
-    mut poll: Poll<'_>,
+    places: BTreeSet<[String; 2]>,
+    since: u64,
+    (mut poll, span): (Poll<'_>, Duration),
 ) -> Result<(), Failure> {
-    let owners = volumes.iter().filter_map(|name| Some(name.split_once("/claim:")?.0));
-    let charts: BTreeSet<&str> = owners.collect();
-    if charts.is_empty() {
-        return Ok(());
-    }
-    session.printer.say("waiting for the pods");
     let tenant = session.client.tenant().await?;
-    let filter = ListFilter { tenant, host: Some(host.to_owned()), ..ListFilter::default() };
-    let is_down = |job: &&Value| {
-        job["active"] == true
-            && charts.contains(job_name(job).as_str())
-            && job["placements"][0]["current"]["phase"] != "RUNNING"
-    };
-    loop {
-        let jobs = ResourceKind::Job.list(&session.client, &filter).await?;
-        let Some(name) = jobs.iter().find(is_down).map(job_name) else { return Ok(()) };
-        if !poll.again().await {
-            let message = format!("the data is back, but job {name} does not run yet");
-            let remedy = format!("see the reason with `muster describe job {name}`");
-            return Err(Failure::of(exit::NOT_REACHED, "NOT_REACHED", message, &remedy));
-        }
+    for [name, cluster] in places {
+        session.printer.say(&format!("waiting until deployment {name} runs on {cluster}"));
+        let resource = ResourceKind::Deployment.resource(&tenant, &name)?;
+        let awaited = Awaited::affected(&resource, (v1::WaitGoal::Restore, since));
+        awaited.on(Some(&cluster)).row_once_done(session, &mut poll, span).await?;
     }
+    Ok(())
 }
 
 /// Tells how the restores have ended. Only one that succeeds makes a copy the current one anew.

@@ -120,6 +120,32 @@ fn a_second_rollback_with_data_does_not_advise_a_return_to_the_bad_version() {
 }
 
 #[test]
+fn the_wait_for_a_restore_lasts_until_the_jobs_of_its_cluster_run_again() {
+    for (crashes, end) in [(false, VerdictState::Done), (true, VerdictState::Failed)] {
+        let mut fleet = Fleet::with_copies(&[1], &[1], 5);
+        let (backup, options) = (Some("a".to_owned()), Default::default());
+        let begin = RestoreCommand::Begin { key: key(1), backup, allow_newer: true, options };
+        fleet.volume_command(VolumeCommand::Restore(Box::new(begin)));
+        let (revision, cluster) = (fleet.state.globals.revision.0, "c01".to_owned());
+        let goal = v1::WaitGoal::Restore.into();
+        let change = v1::AwaitedChange { revision, goal, cluster, with_data: false };
+        let state = |fleet: &Fleet| {
+            fleet.view().judge(fleet.shop_row(), None, &change).verdict.unwrap().state()
+        };
+        assert_eq!(state(&fleet), VerdictState::Working, "the data is not back");
+
+        fleet.restore_copy(1);
+        fleet.crashed = model::Phase::Starting;
+        fleet.settle(|cluster| cluster.meta.name == name("c01"));
+        assert_eq!(state(&fleet), VerdictState::Working, "the job is starting");
+
+        fleet.crashed = model::Phase::Failed;
+        fleet.settle(|cluster| crashes || cluster.meta.name != name("c01"));
+        assert_eq!(state(&fleet), end);
+    }
+}
+
+#[test]
 fn the_wait_fails_for_a_cancelled_restore() {
     let mut fleet = Fleet::with_copies(&[1], &[1], 5);
     let revision = fleet.roll_back_with_data();

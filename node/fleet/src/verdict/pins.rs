@@ -57,7 +57,9 @@ impl FleetView<'_> {
         of_others: Verdict,
     ) -> Verdict {
         let (name, goal) = (&row.meta.name, change.goal());
-        if row.pins.is_empty() || matches!(goal, WaitGoal::Stop | WaitGoal::Restart) {
+        if row.pins.is_empty()
+            || matches!(goal, WaitGoal::Stop | WaitGoal::Restart | WaitGoal::Restore)
+        {
             return of_others;
         }
         let again = Name::new(&change.cluster).ok().filter(|_| goal == WaitGoal::Update);
