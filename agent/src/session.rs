@@ -194,6 +194,7 @@ impl Connections<'_> {
                 };
             }
             Some(()) = renewing => self.bridge = None,
+            () = lease.roused() => {}
             () = sleep_until(look_at) => {}
         }
         Some(())

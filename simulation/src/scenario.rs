@@ -35,6 +35,7 @@
 //! after a random seed. A scenario with a `planted` bug runs once more with it, and the named oracle has to catch it.
 //! One with `as_without_faults = true` runs once more in the model simulation without its faults, and has to end with the
 //! same resources (`fingerprint`).
+//! With `quiet_hosts = true`, hosts without `stop` jobs renew less often, as they do in the product by default.
 
 mod assertions;
 mod file;

@@ -27,6 +27,8 @@ pub(crate) struct LeaseTracker {
     deadline_ms: Option<u64>,
     /// The time that it took.
     took_ms: u64,
+    /// If it let the host be quiet: when a host with `stop` jobs would have renewed it.
+    pub(crate) aged_at_ms: Option<u64>,
 }
 
 impl LeaseTracker {
@@ -38,6 +40,7 @@ impl LeaseTracker {
             slow_grants: 0,
             deadline_ms: None,
             took_ms: 0,
+            aged_at_ms: None,
         }
     }
 

@@ -14,6 +14,7 @@ impl<D: Disk> AgentLoop<D> {
         self.log.follow_reserve();
         self.follow_downloads();
         let now_boot_ms = self.deps.driver.boottime_ms();
+        let lease = self.lease_for_plan(now_boot_ms);
         let runner = self.backups.as_ref();
         self.tasks.copy_rules = runner.map(BackupRunner::copy_rules).unwrap_or_default();
         let mut suspended = runner.map(BackupRunner::suspended).unwrap_or_default();
@@ -48,7 +49,7 @@ impl<D: Disk> AgentLoop<D> {
             hook_waits: &hook_waits.collect(),
             copy_rules: &self.tasks.copy_rules,
             idle: Some(&self.idle.answers),
-            lease: self.lease.at(now_boot_ms),
+            lease,
             now_boot_ms,
             tuning: &self.config.tuning,
         });

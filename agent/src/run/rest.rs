@@ -131,7 +131,7 @@ impl<D: Disk> AgentLoop<D> {
         match event {
             SessionEvent::Renewing { .. } => true,
             SessionEvent::Received(Message::LeaseGranted(_)) => {
-                let lease = self.lease.at(self.deps.driver.boottime_ms());
+                let lease = self.lease_for_plan(self.deps.driver.boottime_ms());
                 matches!(lease, LeaseState::Alive { .. })
                     && !self.peers.has_peers()
                     && !self.volumes.may_scan()

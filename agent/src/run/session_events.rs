@@ -14,6 +14,7 @@ use crate::drivers::guarded::former;
 use crate::host::naming::DataFolder;
 use crate::host_files::blocking;
 use crate::moves::MoveRunner;
+use crate::reconcile::LeaseState;
 use crate::session::SessionEvent;
 
 impl<D: Disk> AgentLoop<D> {
@@ -46,9 +47,7 @@ impl<D: Disk> AgentLoop<D> {
             }
             SessionEvent::Received(Message::Secrets(sent)) => self.receive_secrets(sent).await?,
             SessionEvent::Received(Message::LeaseGranted(grant)) => {
-                if let Some(until) = self.lease.granted(grant.sequence, grant.ttl_ms) {
-                    self.extend_lease(until, grant.ttl_ms).await;
-                }
+                self.accept_grant(&grant).await;
             }
             SessionEvent::Renewed { at_boot_ms, ttl_ms } => {
                 if let Some(until) = self.lease.extend(at_boot_ms, ttl_ms) {
@@ -115,6 +114,27 @@ impl<D: Disk> AgentLoop<D> {
         self.moves.iter_mut().for_each(MoveRunner::reset);
         self.rehearsals.reset();
         self.reporter.reset();
+    }
+
+    async fn accept_grant(&mut self, grant: &v1::LeaseGranted) {
+        let until = self.lease.granted(grant.sequence, grant.ttl_ms);
+        let quiet_until = until.filter(|_| grant.quiet_ms > 0);
+        self.lease.aged_at_ms = quiet_until.map(|until| until - grant.ttl_ms / 4 * 3);
+        if let Some(until) = until {
+            self.extend_lease(until, grant.ttl_ms).await;
+        }
+    }
+
+    /// The lease for a plan. A `stop` job that comes to a quiet host waits for the renewal that its order has caused,
+    /// because it might have to stop before that.
+    pub(super) fn lease_for_plan(&mut self, now_boot_ms: u64) -> LeaseState {
+        let is_aged = self.lease.aged_at_ms.is_some_and(|at_ms| at_ms < now_boot_ms);
+        match self.lease.at(now_boot_ms) {
+            LeaseState::Alive { .. } if is_aged && has_stop_jobs(self.log.state()) => {
+                LeaseState::Never
+            }
+            lease => lease,
+        }
     }
 
     /// Passes a later end of the lease on to the guards.

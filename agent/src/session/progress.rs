@@ -2,12 +2,16 @@
 //!
 //! A node that has lost its majority still answers, with ever shorter grants. So an answer is no progress: only a
 //! later end of the lease is.
+//!
+//! A grant may let the host be quiet, which means that it renews later. It then has less time for a late answer, so
+//! it does that only while its link is steady.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::v1;
 use model::PlantedBug;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// A renewal may be this much later than its interval. Grants are short by the age of the node's last confirmation.
@@ -16,6 +20,8 @@ pub(super) const SLACK: Duration = Duration::from_millis(500);
 pub(super) const ANSWER: Duration = Duration::from_secs(1);
 /// Time for a grant after which a host without `stop` jobs asks another node too.
 const LATE: Duration = Duration::from_secs(6);
+/// After a late grant the host keeps the usual pace for this long.
+const UNSTEADY: Duration = Duration::from_secs(600);
 /// A piece of this size belongs to a large message.
 const LARGE_BYTES: usize = 4 << 10;
 
@@ -36,6 +42,12 @@ pub(crate) struct LeaseProgress {
     is_granted: bool,
     /// When a piece of a large message last arrived. Grants wait behind it, so the node is not silent.
     data_at: Arc<Mutex<Instant>>,
+    /// The end of the last quiet time, at which a renewal is due.
+    quiet_until: Instant,
+    /// Notified when a quiet time ends early.
+    roused: Arc<Notify>,
+    /// The time from which the link counts as steady.
+    steady_at: Instant,
 }
 
 impl LeaseProgress {
@@ -53,6 +65,9 @@ impl LeaseProgress {
             has_round_trip: false,
             is_granted: false,
             data_at: Arc::new(Mutex::new(now)),
+            quiet_until: now,
+            roused: Arc::default(),
+            steady_at: now,
         }
     }
 
@@ -67,6 +82,10 @@ impl LeaseProgress {
     }
 
     pub(super) fn begin_session(&mut self, welcome: &v1::Welcome) {
+        if self.is_granted && Instant::now() >= self.late_at() {
+            self.steady_at = Instant::now() + UNSTEADY;
+        }
+        self.rouse();
         self.every = Duration::from_millis(welcome.renew_every_ms.max(10));
         self.ttl = Duration::from_millis(welcome.lease_ttl_ms);
         self.longest = if welcome.metered { Duration::ZERO } else { self.ttl };
@@ -91,6 +110,9 @@ impl LeaseProgress {
             let took = sent_at.elapsed();
             self.round_trip = if self.has_round_trip { self.round_trip.min(took) } else { took };
             self.has_round_trip = true;
+            if took > self.ttl / 20 {
+                self.steady_at = Instant::now() + UNSTEADY;
+            }
         }
         self.is_granted = true;
         let missing = self.longest - granted;
@@ -99,6 +121,28 @@ impl LeaseProgress {
         if let Some(from) = sent_at.checked_sub(missing) {
             self.counts_from = self.counts_from.max(from);
         }
+    }
+
+    /// Follows the `quiet_ms` of the grant that was just noted.
+    pub(super) fn note_quiet(&mut self, sent_at: Instant, quiet_ms: u64) {
+        if quiet_ms > 0 && self.has_round_trip && Instant::now() >= self.steady_at {
+            self.quiet_until = sent_at + Duration::from_millis(quiet_ms).min(self.ttl);
+        } else {
+            self.rouse();
+        }
+    }
+
+    /// Returns to the usual pace, until a grant allows another quiet time.
+    pub(super) fn rouse(&mut self) {
+        if self.quiet_until > Instant::now() {
+            self.quiet_until = Instant::now();
+            self.roused.notify_one();
+        }
+    }
+
+    /// Waits until a quiet time has ended early, which moves the times below.
+    pub(super) async fn roused(&self) {
+        self.roused.notified().await;
     }
 
     /// Whether the last session got a grant.
@@ -111,7 +155,7 @@ impl LeaseProgress {
     pub(super) fn next_renewal(&self, sent_at: Instant, has_stop_jobs: bool) -> Instant {
         let usual = sent_at + self.every;
         if !has_stop_jobs || sent_at >= self.session_base() + self.ttl {
-            return usual;
+            return usual.max(self.quiet_until);
         }
         let needed = if self.is_granted { self.counts_from + self.every + SLACK } else { sent_at };
         needed.max(sent_at + SLACK).min(usual)
@@ -121,13 +165,13 @@ impl LeaseProgress {
     pub(super) fn overdue_at(&self) -> Instant {
         // On a slow link each renewal would be overdue otherwise.
         let answer = (self.round_trip * 2).min(self.every).max(ANSWER);
-        (self.counts_from + self.every + SLACK).max(self.heard_at()) + answer
+        (self.counts_from + self.every + SLACK).max(self.heard_at()).max(self.quiet_until) + answer
     }
 
     /// The same for other hosts. The session may only be stalled, so it stays meanwhile.
     pub(super) fn late_at(&self) -> Instant {
         let late = (self.session_base() + self.every).max(self.heard_at()) + LATE;
-        late.min(self.give_up_at())
+        late.max(self.quiet_until + LATE.min(self.ttl / 8)).min(self.give_up_at())
     }
 
     /// The end of the lease. Haste saves no job after it.
@@ -138,12 +182,14 @@ impl LeaseProgress {
     /// The time at which a silent session is closed. After a stall of a slow link, TCP needs many round trips to
     /// recover, and may still be faster than a new connection.
     pub(super) fn close_at(&self) -> Instant {
-        self.give_up_at() + (self.round_trip * 8).min(self.ttl)
+        self.give_up_at().max(self.quiet_until + self.ttl / 2) + (self.round_trip * 8).min(self.ttl)
     }
 
     /// The latest time to look for another node. That leaves time to connect before the host counts as lost.
     pub(super) fn give_up_at(&self) -> Instant {
-        self.counts_from.max(self.heard_at()) + (self.ttl / 4 * 3).max(self.every + ANSWER)
+        let silence = (self.ttl / 4 * 3).max(self.every + ANSWER);
+        let usual = self.counts_from.max(self.heard_at()) + silence;
+        usual.max(self.quiet_until + LATE.min(self.ttl / 4))
     }
 
     fn heard_at(&self) -> Instant {
@@ -179,6 +225,57 @@ mod tests {
         lease.note_grant(at(6_500), 14_500);
         assert_eq!(lease.next_renewal(at(6_500), true), at(7_000));
         assert_eq!((lease.overdue_at(), lease.give_up_at()), (at(7_500), at(16_000)));
+    }
+
+    /// Notes a full grant that allows 15 s of quiet, and returns the time from its renewal to the next.
+    fn offer_quiet(lease: &mut LeaseProgress, sent_at: Instant) -> u64 {
+        lease.note_grant(sent_at, 20_000);
+        lease.note_quiet(sent_at, 15_000);
+        (lease.next_renewal(sent_at, false) - sent_at).as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn quiet_host_leaves_a_silent_node_before_it_is_lost() {
+        let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        lease.begin_session(&pace());
+        assert_eq!(offer_quiet(&mut lease, start), 15);
+        assert_eq!(
+            (lease.late_at(), lease.give_up_at(), lease.close_at()),
+            (at(17_500), at(20_000), at(25_000))
+        );
+        assert_eq!(lease.next_renewal(at(15_000), false), at(20_000), "it was not answered");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn roused_host_renews_at_once_and_gives_its_node_time_to_answer() {
+        let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        lease.begin_session(&pace());
+        offer_quiet(&mut lease, start);
+        tokio::time::advance(Duration::from_secs(12)).await;
+        lease.rouse();
+        tokio::time::timeout(ANSWER, lease.roused()).await.unwrap();
+        assert!([true, false].iter().all(|stop| lease.next_renewal(start, *stop) <= at(12_000)));
+        assert_eq!(lease.overdue_at(), at(13_000));
+        lease.note_grant(at(12_000), 20_000);
+        lease.note_quiet(at(12_000), 0);
+        assert_eq!((lease.overdue_at(), lease.close_at()), (at(18_500), at(27_000)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn host_is_not_quiet_for_a_while_after_a_stall() {
+        let (mut lease, start) = (LeaseProgress::at_start(), Instant::now());
+        lease.begin_session(&pace());
+        tokio::time::advance(Duration::from_secs(2)).await;
+        assert_eq!(offer_quiet(&mut lease, start), 5);
+        assert_eq!(offer_quiet(&mut lease, Instant::now()), 5);
+        tokio::time::advance(UNSTEADY).await;
+        assert_eq!(offer_quiet(&mut lease, Instant::now()), 15);
+        // This stall takes the session with it.
+        tokio::time::advance(Duration::from_secs(19)).await;
+        lease.begin_session(&pace());
+        assert_eq!(offer_quiet(&mut lease, Instant::now()), 5);
     }
 
     #[tokio::test(start_paused = true)]

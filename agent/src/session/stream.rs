@@ -236,6 +236,10 @@ impl SessionClient {
         sent: &VecDeque<(u64, Instant)>,
         table: &mut ReceivedTable,
     ) -> Option<SessionEnd> {
+        // Anything else may begin work that needs the lease, or that control continues at a renewal.
+        if !matches!(heard, control_message::Message::LeaseGranted(_)) {
+            self.lease().rouse();
+        }
         match &heard {
             control_message::Message::Goodbye(goodbye) => return Some(self.on_goodbye(goodbye)),
             control_message::Message::LeaseGranted(grant) => {
@@ -304,6 +308,8 @@ impl SessionClient {
     fn note_grant(&self, sent_at: Instant, grant: &v1::LeaseGranted) {
         self.lease().note_full_ttl(grant.full_ms);
         self.lease().note_grant(sent_at, grant.ttl_ms);
+        let quiet_ms = if self.has_stop_jobs() { 0 } else { grant.quiet_ms };
+        self.lease().note_quiet(sent_at, quiet_ms);
         if let Some(usage) = &self.usage
             && sent_at.elapsed() < TIME_TRIP_MAX
         {
@@ -319,7 +325,7 @@ impl SessionClient {
             return false;
         }
         let usage = self.usage.as_ref().and_then(|usage| usage.summary(at_boot_ms));
-        let renew = v1::Renew { sequence, sent_at_boottime_ms: at_boot_ms, usage };
+        let renew = v1::Renew { sequence, usage, ..Default::default() };
         // A full queue means a stalled connection. The next renewal counts instead.
         drop(out.urgent.try_send(message(agent_message::Message::Renew(renew))));
         true

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 const SECONDS_PER_MONTH: f64 = 30.0 * 86_400.0;
-/// Two renewals of a metered host.
-const METERED_REST_S: u64 = 60;
+/// A whole number of a metered host's renewals, which come every 48 s, or every 30 s with nodes of release 0.17.
+const METERED_REST_S: u64 = 240;
 
 /// The cost of a time of rest.
 struct Cost {
@@ -75,7 +75,8 @@ impl Trial<'_> {
         let seconds = if self.options.no_summaries {
             METERED_REST_S
         } else {
-            agent::config::UsageConfig::default().metered_summary_every_ms / 1_000
+            let summary_s = agent::config::UsageConfig::default().metered_summary_every_ms / 1_000;
+            summary_s.next_multiple_of(METERED_REST_S)
         };
         let cost = self.rest(seconds).await?;
         self.figures.note(Measurement::MeteredTraffic, cost.up_mb + cost.down_mb);

@@ -60,6 +60,10 @@
 //!     have. A reported job is adopted where it runs. That does not cover a job that cannot be
 //!     adopted, or a host that the backup lacks, so the operator still has to wait before a restore.
 //!
+//! A grant may let a quiet host, which has no `stop` job, renew less often. The argument does not depend on the pace:
+//! such a grant is no longer than any other, and losses count from the same moments. The leader only waits longer for
+//! the hosts of a lost node, and a later loss is always safe.
+//!
 //! The grace allows for clocks that run at different speeds. `stop_after` extends the argument to
 //! jobs that outlive the lease.
 

@@ -29,19 +29,22 @@ impl State {
         *row.metered || self.asks_for_metered(row) && !has_it()
     }
 
-    /// Whether a session that begins now is metered. `stop` jobs that the host already has need the ordinary pace,
-    /// and a copy that is being updated may still be one.
+    /// Whether a session that begins now is metered. `stop` jobs that the host already has need the ordinary pace.
     pub fn wants_metered_session(&self, tenant: &Name, host: &Name) -> bool {
-        let Some(row) = self.host(tenant, host).filter(|row| self.asks_for_metered(row)) else {
-            return false;
-        };
+        let row = self.host(tenant, host).filter(|row| self.asks_for_metered(row));
+        row.is_some_and(|row| !self.may_run_stop_job(tenant, row))
+    }
+
+    /// Whether a host has a `stop` job, or runs an earlier version of a job, which may be one.
+    pub fn may_run_stop_job(&self, tenant: &Name, row: &Host) -> bool {
+        let host = &row.meta.name;
         let runs_other_spec = |copy: &Placement| {
             copy.current.as_ref().is_some_and(|current| {
                 current.spec_revision != copy.scheduled.workload.spec_revision
             })
         };
         let mut copies = self.jobs_on(tenant, host).flat_map(|(_, job)| &job.placements);
-        !copies.any(|copy| {
+        copies.any(|copy| {
             copy.host == *host && (is_stop(copy) || !*row.metered && runs_other_spec(copy))
         })
     }

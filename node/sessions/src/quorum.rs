@@ -37,9 +37,12 @@ pub fn recent_outage_end(
     now: Timestamp,
 ) -> Option<Timestamp> {
     let ago = context.ledger.leases().unbroken_for(context.clock.now());
-    let lost_after = Duration::from_millis(context.config.lease.lost_after_ms(state));
+    let lease = &context.config.lease;
+    let lost_after = Duration::from_millis(lease.lost_after_ms(state));
+    let failover = Duration::from_millis(lease.quiet_failover_ms(state));
     // The losses take some time to reach the log.
-    let settled_after = lost_after + lost_after / 4 + longest_patience(state.hosts.len());
+    let settled_after =
+        lost_after + lost_after / 4 + failover + longest_patience(state.hosts.len());
     let ago_ms = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
     (ago < settled_after).then_some(Timestamp(now.0.saturating_sub(ago_ms)))
 }

@@ -8,7 +8,7 @@
 //! leader's last exchange with that node and from when the leader first saw the contact, because
 //! the host may have a lease from another node. By then all granted leases are over
 //! (`model::LeaseTimes` has the argument), and an agent that connected to another node has a newer
-//! session.
+//! session. A host without `stop` jobs may have been quiet, so it gets more time for that.
 
 use super::{Sessions, fleet_lease::LossWait};
 use consensus::{Leadership, Ledger};
@@ -70,7 +70,10 @@ pub(crate) async fn run(sessions: Sessions) {
             let longer = wait.silence - (own.ttl + own.grace) + sessions.inner.admission.patience();
             let (times, silence) = match silence {
                 Some(silence) if PlantedBug::LoseNewcomer.is_planted() => (others, silence),
-                Some(silence) => (others, silence.min(ages.age(&contact))),
+                Some(silence) => {
+                    let silence = silence.min(ages.age(&contact));
+                    (others, silence.saturating_sub(sessions.quiet_failover(&contact.0)))
+                }
                 None => {
                     let since = seen.entry(contact.clone()).or_insert_with(Instant::now);
                     (sessions.times(), since.elapsed())
@@ -124,6 +127,17 @@ impl ContactAges {
 }
 
 impl Sessions {
+    /// The further time that a host gets to leave a lost node.
+    fn quiet_failover(&self, key: &HostKey) -> Duration {
+        let context = self.context();
+        Duration::from_millis(context.ledger.read(|state| match state.hosts.get(key) {
+            Some(row) if !state.may_run_stop_job(&key.0, row) => {
+                context.config.lease.quiet_failover_ms(state)
+            }
+            _ => 0,
+        }))
+    }
+
     /// Contacts without a session that this node must end. For those of a lost node, with the time
     /// since the leader's last exchange with it.
     fn abandoned_contacts(&self) -> BTreeMap<(HostKey, u64), Option<Duration>> {

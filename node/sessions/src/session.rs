@@ -229,6 +229,7 @@ impl Session {
                     .await;
             }
             Disconnect::Stopped => {
+                drop(self.send_peers().await);
                 self.send_goodbye("SHUTDOWN", "this control node is stopping").await
             }
             // After this reason the agent returns at once.

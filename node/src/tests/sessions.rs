@@ -15,6 +15,7 @@ mod log_sinks;
 mod logs;
 mod metered;
 mod overload;
+mod quiet;
 mod raw_session;
 mod relay;
 mod renewal;

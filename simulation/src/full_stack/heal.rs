@@ -73,11 +73,12 @@ impl FullSimulation {
         }
     }
 
-    /// The time for which convergence has to last. A metered host notices a broken connection later.
+    /// The time for which convergence has to last. A metered or quiet host notices a broken connection later.
     fn lasts(&self) -> Duration {
         let has_metered = |state: &State| state.hosts.iter().any(|(_, host)| *host.metered);
         let mut ledgers = self.members().filter_map(ControlMachine::ledger);
-        if ledgers.any(|ledger| ledger.read(has_metered)) {
+        let may_be_quiet = self.common.config.lease.renew_every_ms == 0;
+        if may_be_quiet || ledgers.any(|ledger| ledger.read(has_metered)) {
             LASTS * Host::METERED_FACTOR
         } else {
             LASTS

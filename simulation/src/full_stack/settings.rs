@@ -173,7 +173,8 @@ pub(super) fn node(settings: &FullSettings) -> node::Config {
     // Pruned rows cannot be compared with users' answers, so only some seeds prune.
     let is_short = settings.seed % 4 == 3 && settings.scenario.is_none();
     let journal_rows_max = if is_short { 300 } else { 250_000 };
-    let lease = match settings.scenario {
+    let lease = match &settings.scenario {
+        Some(scenario) if scenario.quiet_hosts => node::LeaseConfig::default(),
         Some(_) => node::LeaseConfig { ttl_ms: 20_000, renew_every_ms: 5_000, grace_ms: 5_000 },
         None if settings.faults.leases => node::LeaseConfig::default(),
         None => node::LeaseConfig { ttl_ms: TTL_MS, renew_every_ms: 3_000, grace_ms: 3_000 },

@@ -36,6 +36,8 @@ pub struct Scenario {
     pub planted: Option<ExpectedDetection>,
     /// Whether the scenario has to end as it does without its faults.
     pub as_without_faults: bool,
+    /// Whether hosts without `stop` jobs renew less often, as they do by default. Only the full stack has that.
+    pub quiet_hosts: bool,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -145,6 +147,7 @@ impl Scenario {
             nodes: table.nodes.unwrap_or(3),
             planted: table.planted,
             as_without_faults: table.as_without_faults,
+            quiet_hosts: table.quiet_hosts,
             steps,
         })
     }
@@ -174,6 +177,8 @@ struct ScenarioFile {
     planted: Option<ExpectedDetection>,
     #[serde(default)]
     as_without_faults: bool,
+    #[serde(default)]
+    quiet_hosts: bool,
     step: Vec<StepTable>,
 }
 

@@ -42,11 +42,32 @@ impl Session {
         self.unanswered = None;
         points.pass(Failpoint::LeaseBeforeGrant).await;
         let time_ms = if tells_time { self.sessions.context().clock.now().0 } else { 0 };
+        let quiet_ms = self.quiet_ms(ttl_ms, full_ms);
         let is_news =
             !self.metered && std::mem::replace(&mut self.full_ms_sent, full_ms) != full_ms;
         let full_ms = if is_news { full_ms } else { 0 };
-        let grant = v1::LeaseGranted { sequence, ttl_ms, time_ms, full_ms };
+        let grant = v1::LeaseGranted { sequence, ttl_ms, time_ms, full_ms, quiet_ms };
         self.send(control_message::Message::LeaseGranted(grant)).await
+    }
+
+    /// The time for which the host may be quiet after a grant of `ttl_ms`; 0 if anything waits for its renewals.
+    fn quiet_ms(&self, ttl_ms: u64, full_ms: u64) -> u64 {
+        // A short grant may be the first sign that this node has lost its majority.
+        if ttl_ms < full_ms - full_ms / 8 || self.has_deferrable_stop() {
+            return 0;
+        }
+        let (context, (tenant, host)) = (self.sessions.context(), &self.host);
+        let is_at_rest = context.ledger.read(|state| {
+            // A leader of release 0.17 would not wait for the quiet hosts of a lost node.
+            !state.is_before(18)
+                && state.routes_owed(tenant, host).is_none()
+                && state.host(tenant, host).is_some_and(|row| {
+                    row.present_run().is_none()
+                        && row.freed_ports.is_empty()
+                        && !state.may_run_stop_job(tenant, row)
+                })
+        });
+        if is_at_rest { context.config.lease.quiet_ms(full_ms, self.metered) } else { 0 }
     }
 
     /// Answers the renewal that has waited for the host's report after a restore. The next one may come too late.
