@@ -34,8 +34,8 @@ pub(crate) struct TrialOptions {
     /// Size of their image, in MB. Half of it is for another architecture
     #[arg(long, default_value_t = 0)]
     image_mb: usize,
-    /// Seconds for which the fleet rests; a multiple of the 5 s between renewals. The traffic figure is right only if
-    /// it is a multiple of the time between summaries too, and if `--set` does not change the renewals
+    /// Seconds for which the fleet rests; a multiple of 5. The figures are right only if it is a multiple of the time
+    /// between the renewals of quiet hosts (15 or 30 s) and between summaries, and if `--set` does not change the renewals
     #[arg(long, default_value_t = 60, value_parser = whole_renewals)]
     rest_s: u64,
     /// Only join, deploy and rest
