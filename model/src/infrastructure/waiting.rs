@@ -157,6 +157,7 @@ impl Host {
         let marks = &self.meta.annotations;
         let mut keys = Vec::from_iter(marks.get(CLAIM).map(|claim| format!("claim {claim}")));
         if self.awaits_approval() {
+            keys.push("waiting".to_owned());
             keys.extend(marks.get(IMAGE_TOKEN).map(|token| format!("token {token}")));
             let reported = self.reported_machine().index_keys();
             keys.extend(reported.into_iter().map(|key| format!("reported {key}")));
@@ -166,6 +167,11 @@ impl Host {
 }
 
 impl State {
+    /// The number of a tenant's hosts that wait for approval.
+    pub fn waiting_hosts(&self, tenant: &Name) -> usize {
+        self.hosts_with(tenant, "waiting").len()
+    }
+
     /// The answer to a machine that an operator has approved, under any name, or that has a token for images.
     pub(super) fn admission_by_key(
         &self,

@@ -67,10 +67,11 @@ impl Service for Enrol {
             return Err(rejected(bad_field("host", message, "set host for an agent only")));
         }
         super::join::check_feature_level(&self.0, asked.rules_max)?;
-        // Sign a test certificate first, so that an invalid request spends no token.
-        let certificate = self.sign(asked, Principal::Node { id: 0 })?;
-        let key = identity::key_sha256(&certificate);
-        let key = key.map_err(|error| Status::internal(error.to_string()))?;
+        // An invalid request must spend no token. Only a signature checks the names that a control node asks for.
+        if matches!(kind, TokenKind::Node) {
+            self.sign(asked, Principal::Node { id: 0 })?;
+        }
+        let key = identity::request_key_sha256(&asked.csr_pem).map_err(bad_request)?;
         if let Some(host) = enrolment.host.take() {
             enrolment.host =
                 Some(self.admit(&call, &enrolment.id, (host, Digest(key)), source).await?);
@@ -223,9 +224,7 @@ impl Enrol {
             random_serial(&*self.0.entropy).map_err(|error| Status::internal(error.to_string()))?;
         let issue =
             CertificateSpec { principal, serial, now_ms: self.0.clock.now().0, server_names };
-        self.0.authority.sign(csr_pem, &issue).map_err(|bad| {
-            rejected(bad_field("csr_pem", bad, "send a PEM request for an ECDSA P-256 key"))
-        })
+        self.0.authority.sign(csr_pem, &issue).map_err(bad_request)
     }
 
     /// Rejects a machine that could not open a session as the host, with the same reason: the host
@@ -306,6 +305,10 @@ fn bind_request_id(id: RequestId, asked: &v1::EnrolRequest) -> RequestId {
     let hash: [u8; 32] = hash.finalize().into();
     let unique = hash.iter().take(16).fold(0, |number: u128, byte| number << 8 | u128::from(*byte));
     RequestId::new(id.at, unique)
+}
+
+fn bad_request(bad: identity::Error) -> Status {
+    rejected(bad_field("csr_pem", bad, "send a PEM request for an ECDSA P-256 key"))
 }
 
 fn unknown_token() -> Status {

@@ -8,7 +8,6 @@ use model::{
 use node_core::{
     access::AuthorizedCall,
     grpc_status::{rejected, rejection},
-    rows::of_tenant,
 };
 use tonic::Status;
 
@@ -56,12 +55,7 @@ impl Enrol {
                 host
             }
             JoinDecision::Unknown(name, mut annotations) => {
-                if rules.approval
-                    && of_tenant(&state.hosts, tenant, None)
-                        .filter(|(_, row)| row.awaits_approval())
-                        .count()
-                        >= PENDING_MAX
-                {
+                if rules.approval && state.waiting_hosts(tenant) >= PENDING_MAX {
                     return Err(waiting(
                         &format!("{PENDING_MAX} other hosts wait for approval"),
                         "approve or delete some, or revoke their token",
