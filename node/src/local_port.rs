@@ -40,7 +40,7 @@ impl LocalPort {
         let parts = NodeParts::start(context.clone(), raft_group.clone());
         let routes = client_routes(&parts, None).prepare();
         let services = AccessLayer::new(context.clone()).layer(routes);
-        let slots = context.config.server.client_connections_max.min(Semaphore::MAX_PERMITS);
+        let slots = node_core::config::permits(context.config.server.client_connections_max);
         Self {
             services: BoxCloneSyncService::new(services),
             slots: Arc::new(Semaphore::new(slots)),

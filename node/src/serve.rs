@@ -5,9 +5,9 @@
 //! [`Environment`], so it can restart in the same process.
 
 mod addresses;
+mod capacity;
 mod error;
 mod folder;
-mod open_files;
 mod parts;
 mod ports;
 mod prepare;
@@ -34,6 +34,7 @@ use crate::{
 use actors::Actors;
 use addresses::{own_addresses, write_addresses};
 use api::Network;
+use capacity::{limit_connections, memory_bytes};
 use consensus::{Peer, RaftLedger, StartError, StopReason};
 use folder::check_folder;
 use futures::future::{BoxFuture, OptionFuture};
@@ -45,7 +46,6 @@ use node_core::{
     raft_group::{LedgerRaftGroup, RaftGroup},
 };
 use node_registry::Artifacts;
-use open_files::limit_connections;
 use parts::{check_certificate, client_tls, node_context, start_ledger, store_of};
 use ports::open_ports;
 use std::{sync::Arc, time::Duration};
@@ -86,7 +86,8 @@ async fn run(
     mode: StartMode,
     until: BoxFuture<'static, ()>,
 ) -> Result<(), ServeError> {
-    let mut config = limit_connections(config, api::network::raise_open_files_limit());
+    let open_files_max = api::network::raise_open_files_limit();
+    let mut config = limit_connections(config, open_files_max, memory_bytes("/".as_ref()));
     config.raft.apply_thread = true;
     let folders = Folders::new(&config.node.data);
     let disk = RealDisk::start(&Default::default())?;

@@ -146,7 +146,8 @@ pub struct ServerConfig {
     /// A call fails after this time, but a stream has no limit. A large request may take longer to arrive, at 131
     /// kbit/s or more.
     pub call_timeout_ms: u64,
-    /// The client port holds this many connections, and closes further ones.
+    /// The client port holds this many connections, and closes further ones. 0 means a quarter more than
+    /// `sessions.sessions_max`, and at least 1,024 more. The limit of open files may lower it.
     pub client_connections_max: usize,
     /// The peer port holds this many connections, and closes further ones.
     pub peer_connections_max: usize,
@@ -182,7 +183,7 @@ impl Default for ServerConfig {
     fn default() -> Self {
         Self {
             call_timeout_ms: 10_000,
-            client_connections_max: 16_384,
+            client_connections_max: 0,
             peer_connections_max: 256,
             connection_age_ms: 24 * 60 * 60 * 1_000,
             calls_max: 256,
@@ -263,7 +264,6 @@ impl Config {
             .map_err(|bad| refused(&format!("raft.{}", bad.setting), &bad.reason))?;
         let positive = [
             ("server.call_timeout_ms", self.server.call_timeout_ms),
-            ("server.client_connections_max", self.server.client_connections_max as u64),
             ("server.peer_connections_max", self.server.peer_connections_max as u64),
             ("server.connection_age_ms", self.server.connection_age_ms),
             ("server.calls_max", self.server.calls_max as u64),
@@ -282,7 +282,6 @@ impl Config {
             ("watch.queue_bytes_max", self.watch.queue_bytes_max as u64),
             ("watch.bytes_max", self.watch.bytes_max as u64),
             ("watch.bookmark_ms", self.watch.bookmark_ms),
-            ("sessions.sessions_max", self.sessions.sessions_max as u64),
             ("sessions.hello_ms", self.sessions.hello_ms),
             ("accept.handshakes_max", self.accept.handshakes_max as u64),
             ("accept.handshake_timeout_ms", self.accept.handshake_timeout_ms),
@@ -316,6 +315,12 @@ impl Config {
         self.web.check(&self.node)?;
         self.check_ages()
     }
+}
+
+/// The permits for a limit whose 0 follows from the machine. A node inside another program has no limit then.
+pub fn permits(max: usize) -> usize {
+    let most = tokio::sync::Semaphore::MAX_PERMITS;
+    if max == 0 { most } else { max.min(most) }
 }
 
 fn refused(setting: &str, reason: &str) -> ConfigError {

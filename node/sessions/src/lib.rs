@@ -139,12 +139,11 @@ impl Sessions {
     pub fn start(context: NodeContext) -> Self {
         context.ledger.leases().set_ttl(Duration::from_millis(context.config.lease.base_ttl_ms()));
         let config = &context.config.sessions;
-        let permits = |max: usize| Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
         // Each relayed forward takes a connection of the peer port, and Raft needs that port too.
         let forwards_max = config.forwards_max.min(context.config.server.peer_connections_max / 2);
         let inner = Inner {
             entries: Mutex::default(),
-            slots: permits(config.sessions_max),
+            slots: Arc::new(Semaphore::new(node_core::config::permits(config.sessions_max))),
             log_slots: node_core::limits::FairPool::new(config.logs_max),
             forward_slots: node_core::limits::FairPool::new(forwards_max),
             admission: admission::SessionLimiter::new(),

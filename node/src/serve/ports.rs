@@ -48,7 +48,7 @@ pub(super) fn open_ports<F: Network>(
         name: "client",
         tls: identity::client_port_config(&node_identity.certificate, time(&context.clock))?,
         wire: config.client_wire.for_agents(),
-        connections_max: config.server.client_connections_max,
+        connections_max: node_core::config::permits(config.server.client_connections_max),
         stop: context.stop.clone(),
     };
     let peer_stop = CancellationToken::new();

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SessionsConfig {
-    /// The node serves this many agents at once, and rejects further ones.
+    /// The node serves this many agents at once, and rejects further ones. 0 means 8,192 for each GiB of memory that
+    /// the machine or the node's cgroup has.
     pub sessions_max: usize,
     /// An agent has this long to send its first message.
     pub hello_ms: u64,
@@ -19,6 +20,6 @@ pub struct SessionsConfig {
 
 impl Default for SessionsConfig {
     fn default() -> Self {
-        Self { sessions_max: 16_384, hello_ms: 20_000, logs_max: 96, forwards_max: 128 }
+        Self { sessions_max: 0, hello_ms: 20_000, logs_max: 96, forwards_max: 128 }
     }
 }
