@@ -361,6 +361,7 @@ impl Connections<'_> {
         let gives_way = served && has_time && lease.is_granted();
         let spare = lease.give_up_at().saturating_duration_since(Instant::now());
         let for_others = self.crowd.giving_way(spare, self.search.hash());
+        let pause = if has_time && !served { pause * self.crowd.pause_factor() } else { pause };
         self.search.pause(pause, if gives_way { for_others } else { Duration::ZERO });
         Some(())
     }

@@ -61,7 +61,7 @@ pub use crate::service_trust::{
     certificate_fault, connect_by_name, database_config, self_signed_server, service_config,
 };
 pub use crate::tls::{
-    ClientStream, HTTP1, HTTP2, Hello, Peer, PinnedPeer, ServerStream, TimeSource, TlsError,
+    Claim, ClientStream, HTTP1, HTTP2, Hello, Peer, PinnedPeer, ServerStream, TimeSource, TlsError,
     TrustRoot, accept, client_config, client_port_config, connect, connect_at, connect_pinned,
     connect_to_node, peer_port_config,
 };

@@ -12,7 +12,7 @@
 
 mod hello;
 
-pub use hello::{Hello, accept};
+pub use hello::{Claim, Hello, accept};
 
 use std::fmt;
 use std::io;
@@ -351,16 +351,14 @@ fn dialling_config(
             expected,
             algorithms,
         }));
-    let is_operator = certificate.as_ref().is_some_and(|own| {
-        let own = own.current();
-        matches!(own.identity().principal, Principal::Operator { .. } | Principal::Person { .. })
-    });
+    let own = certificate.as_ref().map(RotatingCertificate::current);
+    let claim = hello::claim_name(own.as_ref().map(|own| &own.identity().principal));
     let mut config = match certificate {
         None => builder.with_no_client_auth(),
         Some(certificate) => builder.with_client_cert_resolver(Arc::new(certificate)),
     };
     config.alpn_protocols = vec![HTTP2.to_vec(), WEB_PORT.to_vec()];
-    config.alpn_protocols.extend(is_operator.then(|| hello::OPERATOR.to_vec()));
+    config.alpn_protocols.extend(claim);
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }

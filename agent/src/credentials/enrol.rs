@@ -29,6 +29,9 @@ use crate::control::{CALL_TIME, RETRY_FIRST_MS, RETRY_MAX_MS};
 /// A login prompt clears the console, and a screen may be attached late.
 const SHOW_EVERY: Duration = Duration::from_secs(60);
 
+/// The pause after a round is this many times as long if a node was busy.
+const BUSY_PAUSE_FACTOR: u64 = 4;
+
 /// Options for joining a cluster.
 #[derive(Clone, Debug)]
 pub struct JoinOptions {
@@ -226,6 +229,7 @@ pub async fn enrol<F: Network>(
     let (mut rounds, mut shown_at) = (0, None::<Instant>);
     loop {
         let mut answers = ask_all(network, config, sha256, (clock, &asked));
+        let mut factor = 1_u64;
         while let Some((addr, answer)) = answers.next().await {
             match answer? {
                 Ok(answer) => {
@@ -252,6 +256,7 @@ pub async fn enrol<F: Network>(
                         let (addr, status) = (addr.clone(), Box::new(status));
                         return Err(EnrolError::Rejected { addr, status });
                     }
+                    factor = factor.max(pause_factor(&status));
                     let remedy = dial_remedy(&status, &**clock);
                     tracing::info!(addr, %error, remedy, "could not join yet");
                     config.contact.note_at(addr, contact_after(addr, &error));
@@ -267,7 +272,7 @@ pub async fn enrol<F: Network>(
         }
         drop(answers);
         let hash = planner::retry::stable_hash([join.host.as_str(), &asked.request_id]);
-        sleep(Duration::from_millis(spread(backoff.pause_ms(rounds), hash))).await;
+        sleep(Duration::from_millis(spread(backoff.pause_ms(rounds) * factor, hash))).await;
         rounds += 1;
     }
 }
@@ -288,6 +293,11 @@ fn ask_all<'a, F: Network>(
         );
     }
     staggered(attempts, Duration::from_millis(config.wire.connect_timeout_ms))
+}
+
+fn pause_factor(status: &Status) -> u64 {
+    let step = outbound::find_cause::<DialError>(status).map(|error| error.step);
+    if step == Some(Step::Busy) { BUSY_PAUSE_FACTOR } else { 1 }
 }
 
 /// The remedy if no connection was made.

@@ -30,6 +30,12 @@ impl ReconnectPacing {
         self.lasts >= MANY_HOSTS
     }
 
+    /// The factor for the pause after a failed attempt, so that the attempts of a fleet do not grow with its size. The
+    /// longest pause stays far below the lease of such a fleet.
+    pub(super) fn pause_factor(&self) -> u64 {
+        (self.lasts.as_secs() / 20).clamp(1, 4)
+    }
+
     /// The time for which a host waits, so that the fleet arrives as fast as control takes it, after the hosts with
     /// `stop` jobs. It is less than `spare`, so that a single host is not lost by waiting. `hash` spreads the hosts.
     pub(super) fn giving_way(&self, spare: Duration, hash: u64) -> Duration {
@@ -40,6 +46,12 @@ impl ReconnectPacing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pauses_grow_only_beyond_ten_thousand_hosts() {
+        let of = |crowd_ms| ReconnectPacing::of(&v1::Welcome { crowd_ms, ..Default::default() });
+        assert_eq!([0, 20_000, 60_000, 200_000].map(|ms| of(ms).pause_factor()), [1, 1, 3, 4]);
+    }
 
     #[test]
     fn host_gives_way_for_as_long_as_its_fleet_needs_and_its_lease_allows() {

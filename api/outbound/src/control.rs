@@ -180,6 +180,10 @@ impl ControlNetwork {
                 Err(fault) => fault,
             };
             next_at = Instant::now();
+            // The other ways lead to the same queue, and a tunnel would cost the node a handshake.
+            if fault.step == Step::Busy {
+                waiting.clear();
+            }
             // A reverse proxy or a web port may have the port that the address names.
             let same_port = Path { web_port: Some(server.port), ..path };
             if fault.step == Step::Certificate

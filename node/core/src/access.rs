@@ -56,6 +56,8 @@ pub struct ConnectionInfo {
     pub token: Option<Name>,
     /// Held for as long as the connection lives.
     pub slot: Option<Arc<OwnedSemaphorePermit>>,
+    /// The turn of its handshake.
+    pub turn: crate::limits::KeptTurn,
     /// The caller's address, on a direct connection.
     pub source: Option<std::net::IpAddr>,
 }

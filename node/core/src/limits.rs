@@ -3,6 +3,7 @@
 pub(crate) mod fair_pool;
 pub(crate) mod fair_semaphore;
 pub(crate) mod past_states;
+mod port_turn;
 pub(crate) mod quota;
 pub(crate) mod request_budget;
 pub(crate) mod response_memory;
@@ -10,6 +11,7 @@ pub(crate) mod watch_quota;
 
 pub use fair_pool::{FairPool, PoolShare, is_fair};
 pub use fair_semaphore::{MEMORY_SHARE, WorkLimits, WorkPermit, parsed_size};
+pub use port_turn::{KeptTurn, PortTurn};
 pub use quota::QuotaOwner;
 pub use request_budget::time_for;
 pub use response_memory::ResponseMemory;

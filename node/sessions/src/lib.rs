@@ -235,6 +235,7 @@ impl Sessions {
         host: HostKey,
         (agent_key, issued_at): (Digest, model::Timestamp),
         inbound: Streaming<v1::AgentMessage>,
+        turn: Option<node_core::limits::PortTurn>,
     ) -> Result<mpsc::Receiver<ToAgent>, Status> {
         let slot = self.inner.slots.clone().try_acquire_owned();
         let slot = slot.map_err(|_full| grpc_status::of_ledger(&consensus::Error::Overloaded))?;
@@ -242,7 +243,7 @@ impl Sessions {
         let session =
             session::Session::new(self.clone(), (host, agent_key, issued_at), inbound, out);
         let running = async move {
-            session.run().await;
+            session.run(turn).await;
             drop(slot);
         };
         tokio::spawn(running.in_current_span());

@@ -25,6 +25,7 @@ impl Service for Agents {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let connection = request.extensions().get::<node_core::access::ConnectionInfo>();
         let valid_from_ms = connection.and_then(|own| Some(own.peer.as_ref()?.not_before_ms));
+        let turn = request.extensions().get::<node_core::limits::PortTurn>().cloned();
         let context = self.0.context();
         let call = context.granted(request)?;
         let (Caller::Agent { tenant, host }, Some(key)) = (call.caller, call.key) else {
@@ -39,7 +40,7 @@ impl Service for Agents {
             let caller = Caller::Node(context.node_id);
             Box::pin(context.decided(caller, None, command, call.deadline)).await?;
         }
-        let messages = self.0.open((tenant, host), (key, issued_at), call.request)?;
+        let messages = self.0.open((tenant, host), (key, issued_at), call.request, turn)?;
         let messages = ReceiverStream::new(messages).map(|sent| sent.map(|message| *message));
         Ok(Response::new(Box::pin(messages)))
     }

@@ -192,9 +192,9 @@ impl Session {
     }
 
     /// Runs the session to its end.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self, turn: Option<node_core::limits::PortTurn>) {
         // The task has the size of its largest future for as long as the session lasts, so rare ones are boxed.
-        let mut channels = match Box::pin(self.begin()).await {
+        let mut channels = match Box::pin(self.begin(turn)).await {
             Ok(Some(channels)) => channels,
             Ok(None) => return,
             Err(status) => {

@@ -25,6 +25,8 @@ pub enum Step {
     Expiry,
     /// The address of a client port was written like that of a web port.
     Scheme,
+    /// The control node has more callers than it can let wait.
+    Busy,
     /// The control node is too old for an API token.
     Release,
     /// The control node does not know the caller's API token.
@@ -56,6 +58,7 @@ impl Step {
             Self::Scheme => {
                 "7400 is usually the client port: write its address without https://, or name the web port, usually 7402"
             }
+            Self::Busy => "wait: the control node admits many machines, one after the other",
             Self::Release => {
                 "upgrade the control nodes, or unset MUSTER_TOKEN and use `muster login`"
             }
@@ -88,6 +91,8 @@ impl Fault {
         if let Some(refusal) = find_cause::<TokenRefusal>(error) {
             let step = if *refusal == TokenRefusal::Unknown { Step::Token } else { Step::Release };
             step.because(refusal)
+        } else if tls.is_some_and(TlsError::is_busy) {
+            Step::Busy.because("the control node is busy")
         } else if tls.is_some_and(TlsError::is_expiry) {
             Step::Expiry.because(cause)
         } else if tls.is_some_and(TlsError::is_other_server) {

@@ -51,6 +51,27 @@ async fn error_names_the_refusal_of_the_proxy_beside_the_direct_fault() {
 }
 
 #[tokio::test]
+async fn busy_node_is_not_asked_again_on_another_way() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = format!("{HOST}:{}", listener.local_addr().unwrap().port());
+    tokio::spawn(async move {
+        let mut hello = identity::Hello::read(listener.accept().await.unwrap().0).await.unwrap();
+        hello.tell_busy().await;
+    });
+    let network =
+        ControlNetwork { is_proxy_first: false, ..behind_proxy("403 No", Duration::ZERO).await };
+    let wrap: Wrap<Box<dyn ByteStream>, ()> = Arc::new(|io| {
+        Box::pin(async move {
+            let made = identity::connect_pinned(io, [0; 32], Arc::new(|| 0_u64), "").await;
+            made.map(drop).map_err(io::Error::other)
+        })
+    });
+    let error = network.connect(addr, wrap, Duration::ZERO).await.unwrap_err();
+    let error = find_cause::<DialError>(&error).unwrap();
+    assert_eq!((error.step, error.to_string().as_str()), (Step::Busy, "the control node is busy"));
+}
+
+#[tokio::test]
 async fn slow_way_is_not_cancelled_by_the_next_one() {
     let network = behind_proxy("200 OK", HEAD_START + Duration::from_millis(200)).await;
     let (_held, addr) = closed_port();

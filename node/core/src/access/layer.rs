@@ -169,6 +169,10 @@ where
         // Drawn in any case, so that a simulation takes the same course with and without its logs.
         let id = span::request_id(request.headers(), &*access.context.entropy);
         let answer: Self::Future = Box::pin(async move {
+            let turn = request.extensions().get::<ConnectionInfo>().and_then(|own| own.turn.take());
+            if let Some(turn) = &turn {
+                request.extensions_mut().insert(turn.clone());
+            }
             let Some(mut permits) = access.admit(&request) else {
                 let full = grpc_status::of_ledger(&consensus::Error::Overloaded);
                 return Ok(full.into_http());

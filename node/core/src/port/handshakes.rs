@@ -1,24 +1,26 @@
 //! Limits the connections and handshakes of a port.
 //!
 //! When a large fleet reconnects, its handshakes take many seconds. So callers wait here and not in the kernel's queue,
-//! and operators have turns of their own.
+//! and operators and joining machines have turns of their own. A caller that has given up or finds no room costs no
+//! handshake.
 
 use super::Port;
-use crate::{NodeContext, access::ConnectionInfo};
+use crate::{NodeContext, access::ConnectionInfo, limits::KeptTurn};
 use api::{
     Incoming,
     network::{AcceptConfig, ByteStream, CallerConnection},
 };
 use futures::{FutureExt, StreamExt};
-use identity::{Hello, ServerConfig, ServerStream};
+use identity::{Claim, Hello, ServerConfig, ServerStream};
 use std::{
+    fmt::Display,
     io,
     sync::{Arc, Mutex},
     time::Duration,
 };
 use storage::lock;
 use tokio::{
-    sync::{Semaphore, SemaphorePermit},
+    sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
 };
 
@@ -28,6 +30,9 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 const WAITING_PER_TURN: usize = 12;
 /// The same with those that have a turn or have not said yet who they are. Further ones stay in the kernel's queue.
 const CALLERS_PER_TURN: usize = WAITING_PER_TURN + 4;
+/// Longest wait for a turn. An agent asks another node after 10 s and gives up after 20 s, so a longer queue would
+/// serve those that are about to leave.
+const WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// An encrypted connection with its caller.
 pub(super) type Connection<Io> = CallerConnection<ServerStream<Io>, ConnectionInfo>;
@@ -37,15 +42,20 @@ struct Handshakes {
     port: &'static str,
     tls: Arc<ServerConfig>,
     slots: Arc<Semaphore>,
-    operator_turns: Semaphore,
-    other_turns: Semaphore,
-    /// Places in the queue for `other_turns`.
-    waiting: Semaphore,
-    /// The queue leaves this many slots for operators.
+    operator_turns: Arc<Semaphore>,
+    newcomers: Queue,
+    others: Queue,
+    /// The queues leave this many slots for operators.
     spare_slots: usize,
     /// The time for each step. The wait for a turn does not count, or a long queue would leave nobody enough time.
     limit: Duration,
     full_log: LogLimit,
+}
+
+/// The turns of one kind of callers, and the places of those that wait.
+struct Queue {
+    turns: Arc<Semaphore>,
+    places: Semaphore,
 }
 
 /// The connections whose handshake has succeeded.
@@ -57,14 +67,21 @@ pub(super) fn accept<Io: ByteStream + 'static>(
     let (name, config, error_log) = (port.name, context.config.accept, LogLimit::default());
     let turns = config.handshakes_max.clamp(1, Semaphore::MAX_PERMITS);
     let slots = port.connections_max.min(Semaphore::MAX_PERMITS);
+    let queue = |turns: usize| Queue {
+        turns: Arc::new(Semaphore::new(turns)),
+        places: Semaphore::new(turns.saturating_mul(WAITING_PER_TURN).min(slots)),
+    };
+    // Their calls have to fit into the share of callers without a certificate, or they would be rejected after the
+    // handshake and come back with another.
+    let newcomer_turns = turns.div_ceil(4);
     let handshakes = Arc::new(Handshakes {
         context: context.clone(),
         port: name,
         tls: port.tls.clone(),
         slots: Arc::new(Semaphore::new(slots)),
-        operator_turns: Semaphore::new(turns),
-        other_turns: Semaphore::new(turns),
-        waiting: Semaphore::new(turns.saturating_mul(WAITING_PER_TURN).min(slots)),
+        operator_turns: Arc::new(Semaphore::new(turns)),
+        newcomers: queue(newcomer_turns),
+        others: queue(turns),
         spare_slots: slots / 8,
         limit: Duration::from_millis(config.handshake_timeout_ms),
         full_log: LogLimit::default(),
@@ -83,7 +100,7 @@ pub(super) fn accept<Io: ByteStream + 'static>(
     };
     // Each step has a limit of its own.
     let callers = AcceptConfig {
-        handshakes_max: turns.saturating_mul(CALLERS_PER_TURN),
+        handshakes_max: (turns + newcomer_turns).saturating_mul(CALLERS_PER_TURN),
         handshake_timeout_ms: u64::MAX,
     };
     api::network::accept(incoming.boxed(), handshake, callers).boxed()
@@ -98,18 +115,26 @@ impl Handshakes {
             }
             return None;
         };
-        let proven = match timeout(self.limit, Hello::read(io)).await.ok()? {
-            Ok(hello) => {
-                let is_operator = hello.claims_operator();
-                let _turn = self.turn(is_operator).await?;
-                timeout(self.limit, Box::pin(self.identify(hello))).await.ok()?
-            }
-            Err(error) => Err(io::Error::other(error)),
+        let rejected = |error: &dyn Display| tracing::debug!(port, %error, "rejected a connection");
+        let hello = timeout(self.limit, Hello::read(io)).await.ok()?;
+        let mut hello = hello.inspect_err(|error| rejected(error)).ok()?;
+        let claim = hello.claim();
+        let turn = tokio::select! {
+            biased;
+            () = hello.hung_up() => return None,
+            turn = timeout(WAIT_MAX, self.turn(claim)) => turn.ok().flatten(),
         };
-        let proven =
-            proven.inspect_err(|error| tracing::debug!(port, %error, "rejected a connection"));
-        let (stream, caller) = proven.ok()?;
-        Some((stream, ConnectionInfo { slot: Some(Arc::new(slot)), source, ..caller }))
+        let Some(turn) = turn else {
+            if self.full_log.allows() {
+                tracing::warn!(port, "closing connections, too many wait for a handshake");
+            }
+            _ = timeout(self.limit, hello.tell_busy()).await;
+            return None;
+        };
+        let proven = timeout(self.limit, Box::pin(self.identify(hello))).await.ok()?;
+        let (stream, caller) = proven.inspect_err(|error| rejected(error)).ok()?;
+        let turn = if claim == Claim::Operator { KeptTurn::default() } else { KeptTurn::new(turn) };
+        Some((stream, ConnectionInfo { slot: Some(Arc::new(slot)), turn, source, ..caller }))
     }
 
     /// Completes the handshake, in which the caller shows a certificate, an API token or neither.
@@ -123,24 +148,19 @@ impl Handshakes {
         Ok((stream, by_token.unwrap_or(ConnectionInfo { peer, ..ConnectionInfo::default() })))
     }
 
-    async fn turn(&self, is_operator: bool) -> Option<SemaphorePermit<'_>> {
-        if is_operator {
-            return self.operator_turns.acquire().await.ok();
-        }
-        if let Ok(turn) = self.other_turns.try_acquire() {
+    /// Waits for a turn; `None` if the queue is full.
+    async fn turn(&self, claim: Claim) -> Option<OwnedSemaphorePermit> {
+        let Queue { turns, places } = match claim {
+            Claim::Operator => return self.operator_turns.clone().acquire_owned().await.ok(),
+            Claim::Newcomer => &self.newcomers,
+            Claim::Host | Claim::Other => &self.others,
+        };
+        if let Ok(turn) = turns.clone().try_acquire_owned() {
             return Some(turn);
         }
         let has_room = self.slots.available_permits() >= self.spare_slots;
-        let Some(_place) = self.waiting.try_acquire().ok().filter(|_| has_room) else {
-            if self.full_log.allows() {
-                tracing::warn!(
-                    port = self.port,
-                    "closing connections, too many wait for a handshake"
-                );
-            }
-            return None;
-        };
-        self.other_turns.acquire().await.ok()
+        let _place = places.try_acquire().ok().filter(|_| has_room)?;
+        turns.clone().acquire_owned().await.ok()
     }
 }
 

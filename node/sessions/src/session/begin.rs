@@ -12,6 +12,7 @@ use node_core::{
     context::{NodeContext, peers_of},
     grpc_status,
     grpc_status::{rejected, rejection},
+    limits::PortTurn,
     rows::HostKey,
 };
 use std::{sync::Arc, time::Duration};
@@ -30,8 +31,11 @@ const CROWD_MS_PER_HOST: u64 = 2;
 
 impl Session {
     /// Handles Hello, writes the entry to the log, and sends Welcome and all orders. `None` if the
-    /// host is rejected for good or has a newer session; the agent got the reason.
-    pub(super) async fn begin(&mut self) -> Result<Option<SessionChannels>, Status> {
+    /// host is rejected for good or has a newer session; the agent got the reason. The port's turn lasts as long.
+    pub(super) async fn begin(
+        &mut self,
+        _turn: Option<PortTurn>,
+    ) -> Result<Option<SessionChannels>, Status> {
         let (profile, newest, incarnation) = self.hello().await?;
         let Outcome { revision, result } = tokio::select! {
             biased;

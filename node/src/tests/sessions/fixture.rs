@@ -159,7 +159,10 @@ impl SessionFixture {
     }
 
     pub(super) async fn with_lease(lease: LeaseConfig) -> Self {
-        let config = Config { lease, ..Config::default() };
+        Self::with_config(Config { lease, ..Config::default() }).await
+    }
+
+    pub(super) async fn with_config(config: Config) -> Self {
         let clock: Arc<dyn Clock> = Arc::new(TestClock(Instant::now()));
         let context = node_core::testing::context(
             config,

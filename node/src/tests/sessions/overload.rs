@@ -1,4 +1,4 @@
-//! Leases on a node that is overloaded.
+//! Leases and new connections on a node that is overloaded.
 
 use super::*;
 
@@ -91,5 +91,62 @@ async fn operators_are_answered_while_hosts_have_all_turns_for_handshakes() {
     let urgent = Box::pin(identity::connect(dial().await.unwrap(), of_operator));
     tokio::time::timeout(second, urgent).await.unwrap().unwrap();
     let limit = Duration::from_millis(accept.handshake_timeout_ms);
-    tokio::time::timeout(limit, late).await.unwrap().unwrap();
+    let refusal = tokio::time::timeout(limit / 2, late).await.unwrap().map(drop).unwrap_err();
+    assert!(refusal.is_busy(), "{refusal:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn joining_machines_wait_before_their_handshake_and_keep_no_host_waiting() {
+    let (fixture, addr) = (SessionFixture::start().await, "node-1:7500");
+    fixture.open_apart(addr, &tokio::runtime::Handle::current()).await;
+    let own = fixture.bundle(node_core::testing::agent("acme", "edge"));
+    let [of_host, of_newcomer] = [Some(&own), None].map(|certificate| {
+        let time = node_core::clock::time(&fixture.context.clock);
+        identity::client_config(own.trust(), certificate, time).unwrap()
+    });
+    let connect = |tls: &std::sync::Arc<identity::ClientConfig>| {
+        let (dialled, tls) = (api::Network::dial(&fixture.network, addr.to_owned()), tls.clone());
+        Box::pin(async move { identity::connect(dialled.await.unwrap(), tls).await })
+    };
+    let moment = Duration::from_millis(1);
+    // They keep their turns, because they make no call.
+    let mut admitted = Vec::new();
+    for _ in 0..fixture.context.config.accept.handshakes_max / 4 {
+        admitted.push(connect(&of_newcomer).await.unwrap());
+    }
+    // These give up. They would fill the port if they kept their places.
+    for _ in 0..1_200 {
+        assert!(tokio::time::timeout(moment, connect(&of_newcomer)).await.is_err());
+    }
+    let mut next = connect(&of_newcomer);
+    assert!(tokio::time::timeout(moment, &mut next).await.is_err());
+    tokio::time::timeout(moment * 100, connect(&of_host)).await.unwrap().unwrap();
+    drop(admitted.pop());
+    tokio::time::timeout(moment * 100, next).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn turn_of_a_handshake_ends_when_the_session_has_begun() {
+    let mut config = node_core::Config::default();
+    config.accept.handshakes_max = 1;
+    let fixture = SessionFixture::with_config(config).await;
+    fixture.acme(OnDisconnect::Stop).await;
+    let connect = || {
+        let host = node_core::testing::agent("acme", "edge");
+        let mut client = AgentsClient::new(fixture.servers(host).calls("node-1:7400").unwrap());
+        async move {
+            let (out, messages) = mpsc::channel::<v1::AgentMessage>(1);
+            (client.session(ReceiverStream::new(messages)).await.unwrap(), out)
+        }
+    };
+    let second = Duration::from_secs(1);
+    let (_inbound, out) = Box::pin(connect()).await;
+    let mut next = Box::pin(connect());
+    assert!(tokio::time::timeout(second, &mut next).await.is_err());
+    let profile = Some(api::convert::host::profile_to_proto(&profile()));
+    let hello = v1::Hello { profile, protocol: 1, ..Default::default() };
+    let message = Some(agent_message::Message::Hello(hello));
+    out.send(v1::AgentMessage { message }).await.unwrap();
+    tokio::time::timeout(second, next).await.unwrap();
+    assert!(fixture.is_connected());
 }
