@@ -12,6 +12,7 @@ mod overview;
 mod plan;
 mod progress;
 mod react;
+mod rollout;
 
 use criterion::Criterion;
 use std::path::Path;
@@ -19,7 +20,7 @@ use std::path::Path;
 type Benchmark = fn(&mut Criterion);
 
 /// `memory` comes first, because it measures the growth of this process.
-const BENCHMARKS: [(&str, Benchmark); 11] = [
+const BENCHMARKS: [(&str, Benchmark); 12] = [
     ("memory", |_| memory::run()),
     ("apply", apply::run),
     ("codec", codec::run),
@@ -29,6 +30,7 @@ const BENCHMARKS: [(&str, Benchmark); 11] = [
     ("plan", plan::run),
     ("progress", progress::run),
     ("react", |_| react::run()),
+    ("rollout", rollout::run),
     ("quiet", |_| life::quiet::tell()),
     ("endless", |_| life::endless::tell()),
 ];

@@ -231,3 +231,20 @@ fn a_look_at_a_configuration_reads_only_changed_hosts() {
     let [small, large] = [10, 100].map(reads_of);
     assert!((1..3).all(|at| large[at] <= small[at] + SLACK), "{small:?}, then {large:?}");
 }
+
+#[test]
+fn a_look_at_a_busy_wave_does_not_read_all_clusters() {
+    let reads_of = |clusters: usize| {
+        let (mut world, shop) = (fleet::build(clusters), crate::parse::name("shop").unwrap());
+        let update = "deploy acme/shop shop 2 select=fleet:all waves=1 ignore-windows";
+        // The first wave has one cluster, and the second all others.
+        [&[update][..], &["work", "advance-rollout acme/shop"][..]].map(|lines| {
+            lines.iter().for_each(|line| fleet::run(&mut world, line).unwrap());
+            let before = RowCount::so_far();
+            assert_eq!(model::rollout_step(&world.state, &fleet::acme(), &shop, world.time), None);
+            RowCount::since(before).read
+        })
+    };
+    let [small, large] = [10, 100].map(reads_of);
+    assert!((0..2).all(|at| large[at] <= small[at] + SLACK), "{small:?}, then {large:?}");
+}

@@ -11,8 +11,8 @@
 //!   the states in between.
 //! - Such a deployment does not become `RUNNING`.
 //!
-//! Without `InSteps` a command does all its work at once, as old logs and the forks of plans require. The step of a
-//! rollout and the flag of an uncertified version always read all clusters of their deployment.
+//! Without `InSteps` a command does all its work at once, as old logs and the forks of plans require. The end of a
+//! wave and the flag of an uncertified version always read all clusters of their deployment.
 
 mod command;
 mod event;

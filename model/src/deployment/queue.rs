@@ -6,7 +6,8 @@ use super::{
 };
 use crate::{
     Cluster, Deployment, DeploymentCluster, Maintenance, Name, Restart, Revision, RolloutStep,
-    State, Timestamp, WindowWait, state::index::DeploymentClusterKey,
+    State, Timestamp, WindowWait,
+    state::index::{DeploymentClusterKey, PartMark},
 };
 use std::collections::BTreeSet;
 
@@ -200,19 +201,27 @@ impl<'a> WindowQueue<'a> {
         queued: &[(&DeploymentClusterKey, &DeploymentCluster)],
     ) -> Option<RolloutStep> {
         let (mut open, mut changed) = (Vec::new(), Vec::new());
-        for ((.., cluster), part) in queued {
-            match self.gate(cluster) {
-                Err(reason) => return Some(RolloutStep::Halt { cluster: cluster.clone(), reason }),
-                Ok(None) => open.push(cluster.clone()),
-                Ok(Some(wait)) if part.queued.as_deref() != Some(&wait) => {
-                    changed.push((cluster.clone(), wait))
+        // The gate of a rehearsal is costly, and each result causes a step. That step leaves the other clusters alone.
+        let (answered, others): (Vec<_>, Vec<_>) = (queued.iter().copied())
+            .partition(|(at, _)| self.state.has_rehearsal_result(self.tenant, self.row, &at.2));
+        for group in [answered, others] {
+            for ((.., cluster), part) in group {
+                match self.gate(cluster) {
+                    Err(reason) => {
+                        return Some(RolloutStep::Halt { cluster: cluster.clone(), reason });
+                    }
+                    Ok(None) => open.push(cluster.clone()),
+                    Ok(Some(wait)) if part.queued.as_deref() != Some(&wait) => {
+                        changed.push((cluster.clone(), wait))
+                    }
+                    Ok(Some(_)) => {}
                 }
-                Ok(Some(_)) => {}
+            }
+            if !open.is_empty() {
+                return Some(RolloutStep::Begin { wave, clusters: open });
             }
         }
-        if !open.is_empty() {
-            return Some(RolloutStep::Begin { wave, clusters: open });
-        }
+        changed.sort();
         (!changed.is_empty()).then_some(RolloutStep::Queue { wave, clusters: changed })
     }
 }
@@ -280,7 +289,7 @@ pub(crate) fn kept_back<'a>(
 
 /// The wait of the queued cluster that is next; empty without one.
 pub(crate) fn first_wait(state: &State, tenant: &Name, deployment: &Name) -> String {
-    let parts = state.deployment_clusters_of(tenant, deployment);
+    let parts = state.marked_parts(tenant, deployment, PartMark::Queued);
     let waits = parts.filter_map(|(_, part)| part.queued.as_deref());
     waits.min().map(|wait| wait.text.clone()).unwrap_or_default()
 }

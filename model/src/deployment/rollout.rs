@@ -26,6 +26,7 @@ pub(super) use growth::wave_size;
 pub(super) use removal::watches_removal;
 pub(crate) use renewal::{spec_to_renew, update_waits};
 pub use step::rollout_step;
+pub(crate) use step::{is_wave_busy, step_of_wave};
 
 use crate::{Deployment, DeploymentCluster, DeploymentSpec, Labels, Name, Revision, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -355,8 +355,8 @@ fn targeted<'a>(state: &'a State, tenant: &Name, deployment: &Name) -> Vec<Part<
 /// Gives the clusters of a wave the update.
 fn begun(state: &State, (tenant, row): (&Name, &Deployment), wave: u32, names: &[Name]) -> Changes {
     let names: BTreeSet<&Name> = names.iter().collect();
-    let mut parts = targeted(state, tenant, &row.meta.name);
-    parts.retain(|(at, _)| names.contains(&at.2));
+    let parts = names.into_iter().filter_map(|name| state.part(tenant, &row.meta.name, name));
+    let parts: Vec<_> = parts.filter(|(_, part)| row.follows_updates(part)).collect();
     // Once the update is proven, each cluster is judged alone, so that can wait for its step.
     let all = (!is_proven(state, tenant, row)).then(|| awaited(state, row, &parts));
     let needs_approval = row.needs_approval(wave).then_some(true);

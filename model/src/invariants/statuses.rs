@@ -3,9 +3,9 @@
 use super::Violations;
 use crate::{
     Counts, DeploymentState, Name, State,
-    deployment::{rollup, workload},
+    deployment::{rollout, rollup, workload},
     job::counts::{JobHealth, job_health},
-    state::index::ScopedName,
+    state::index::{PartMark, ScopedName},
 };
 use std::collections::BTreeMap;
 
@@ -38,6 +38,15 @@ impl Violations {
             self.expect(right, "status", what());
             let done = row.state != DeploymentState::Running || !row.in_progress;
             self.expect(done, "progress", what());
+            for mark in PartMark::ALL {
+                let all = state.deployment_clusters_of(&at.0, &at.1);
+                let fitting = all.filter(|(_, part)| mark.fits(part)).map(|(key, _)| key);
+                let marked = state.marked_parts(&at.0, &at.1, mark).map(|(key, _)| key);
+                self.expect(fitting.eq(marked), "marks", what());
+            }
+            let hides_step = rollout::is_wave_busy(state, &at.0, row)
+                && rollout::step_of_wave(state, &at.0, row, state.globals.time).is_some();
+            self.expect(!hides_step, "busy wave", what());
         }
     }
 }

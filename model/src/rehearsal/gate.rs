@@ -38,6 +38,20 @@ impl State {
         is_update && is_affected(self, row, (&at, part))
     }
 
+    /// Whether a host of a cluster has rehearsed the present update. Only such a cluster can halt it.
+    pub(crate) fn has_rehearsal_result(
+        &self,
+        tenant: &Name,
+        row: &Deployment,
+        cluster: &Name,
+    ) -> bool {
+        *row.spec.strategy.rehearse
+            && self.backups_of(tenant, Some(&row.meta.name), Some(cluster)).any(|(_, record)| {
+                let last = record.rehearsals.results.get(&RehearsalKind::Update);
+                last.is_some_and(|(last, _)| last.id >> 32 == attempt_of(row))
+            })
+    }
+
     /// The wait of a cluster for its rehearsals, or the reason for which they halt the update.
     pub(crate) fn rehearsal_wait(
         &self,

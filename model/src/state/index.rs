@@ -13,6 +13,7 @@ mod unsettled;
 mod workloads;
 
 pub(crate) use dirty::DirtyRows;
+pub(crate) use parts::PartMark;
 
 use crate::{
     Cluster, Deployment, Digest, DueItem, Host, Job, JobKey, Name, Placement, PlantedBug,
@@ -75,8 +76,8 @@ pub(crate) struct Index {
     pub(crate) retrying: OrdSet<RetryKey>,
     /// Deployments on each cluster, by (tenant, cluster, deployment).
     pub(crate) parts_by_cluster: OrdSet<DeploymentClusterKey>,
-    /// Deployments on clusters whose state would be another while their deployment is in progress.
-    pub(crate) down_parts: OrdSet<DeploymentClusterKey>,
+    /// Deployments on clusters, by their marks.
+    pub(crate) marked_parts: OrdSet<(PartMark, DeploymentClusterKey)>,
     /// Deployments that miss labels, by (tenant, deployment, whether they keep earlier values, cluster).
     pub(crate) label_notes: OrdSet<(Name, Name, bool, Name)>,
     /// Deployments that require others, by (tenant, provider, user).

@@ -165,6 +165,17 @@ impl State {
         })
     }
 
+    /// A deployment on one cluster, with its key.
+    pub(crate) fn part(
+        &self,
+        tenant: &Name,
+        deployment: &Name,
+        cluster: &Name,
+    ) -> Option<(&DeploymentClusterKey, &DeploymentCluster)> {
+        let at = (tenant.clone(), deployment.clone(), cluster.clone());
+        self.deployment_clusters.own(&at).map(|(at, part)| (&**at, &**part))
+    }
+
     /// The clusters of a deployment, in order.
     pub fn deployment_clusters_of(
         &self,

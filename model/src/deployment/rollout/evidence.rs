@@ -42,12 +42,14 @@ impl UpdateEvidence {
         }
     }
 
-    /// [`Self::of_counts`] if all copies run.
-    pub(super) fn of_running(
+    /// [`Self::of`], from the counts if all copies run.
+    pub(super) fn in_wave(
         state: &State,
+        row: &Deployment,
         part: (&DeploymentClusterKey, &DeploymentCluster),
-    ) -> Option<Self> {
-        Self::of_counts(state, part).filter(|proof| proof.running == proof.total)
+    ) -> Self {
+        let running = Self::of_counts(state, part).filter(|proof| proof.running == proof.total);
+        running.unwrap_or_else(|| Self::of(state, row, part))
     }
 
     /// The evidence of a cluster whose counts are current, and whose copies are all in contact. It needs no other row.

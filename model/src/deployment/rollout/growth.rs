@@ -52,14 +52,22 @@ pub(super) fn next_clusters(
     rest: &[Part<'_>],
 ) -> Vec<Name> {
     let size = wave_size(updated.iter().filter(|(at, _)| can_run(state, row, at)).count());
-    let mut exposed = rest.to_vec();
-    exposed.retain(|part| rest.len() > size && is_exposed(state, row, *part));
+    let (mut exposed, mut best) = (Vec::new(), 0);
+    for &(at, part) in
+        rest.iter().filter(|part| rest.len() > size && is_exposed(state, row, **part))
+    {
+        let wait = queue.closed(&at.2).map(|wait| wait.until);
+        let rank = (wait, !UpdateEvidence::of(state, row, (at, part)).holds());
+        exposed.push((rank, &at.2));
+        // The rank of a cluster is costly, so the search ends when no later one can get into the wave.
+        best += usize::from(rank == (None, false));
+        if best > size {
+            break;
+        }
+    }
     if exposed.len() <= size {
         return rest.iter().map(|(at, _)| at.2.clone()).collect();
     }
-    exposed.sort_by_cached_key(|&(at, part)| {
-        let wait = queue.closed(&at.2).map(|wait| wait.until);
-        (wait, !UpdateEvidence::of(state, row, (at, part)).holds())
-    });
-    exposed.iter().take(size).map(|(at, _)| at.2.clone()).collect()
+    exposed.sort_unstable();
+    exposed.into_iter().take(size).map(|(_, cluster)| cluster.clone()).collect()
 }

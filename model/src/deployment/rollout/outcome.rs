@@ -40,8 +40,7 @@ impl WaveOutcome {
             awaited.into_iter().partition(|part| part.1.counts.pending > 0);
         let mut all = Self::default();
         for part in busy.into_iter().chain(calm) {
-            let proof = UpdateEvidence::of_running(state, part)
-                .unwrap_or_else(|| UpdateEvidence::of(state, row, part));
+            let proof = UpdateEvidence::in_wave(state, row, part);
             if *part.1.slow && !proof.is_settled() {
                 all.has_slow = true;
                 continue;

@@ -11,12 +11,12 @@ use super::{
     removal::Removals,
 };
 use crate::{
-    Deployment, DeploymentCluster, DeploymentState, HaltCause, JobKey, LOOPBACK, Name, State,
-    Timestamp,
+    Deployment, DeploymentCluster, DeploymentState, HaltCause, JobKey, LOOPBACK, Name, PlantedBug,
+    State, Timestamp,
     deployment::{queue::WindowQueue, surge, workload::on_one_cluster},
     job::counts::worst_error,
     limits::ANTI_FLAP_MS,
-    state::index::DeploymentClusterKey,
+    state::index::{DeploymentClusterKey, PartMark},
 };
 use std::{cell::LazyCell, collections::BTreeMap};
 
@@ -52,7 +52,49 @@ pub fn rollout_step(
     if needs_renewal {
         return renewal;
     }
-    let parts = state.deployment_clusters_of(tenant, deployment);
+    if is_wave_busy(state, tenant, row) { None } else { step_of_wave(state, tenant, row, now) }
+}
+
+/// Whether the indexes show that [`step_of_wave`] would find nothing, because a cluster is still being updated and none
+/// has failed. That is the usual answer, and it reads no healthy cluster. An invariant compares the two.
+pub(crate) fn is_wave_busy(state: &State, tenant: &Name, row: &Deployment) -> bool {
+    let (Some(rollout), name) = (row.rollout.as_deref(), &row.meta.name) else { return false };
+    let marked = |mark| state.marked_parts(tenant, name, mark);
+    let is_awaited =
+        |part: &Part<'_>| *part.1.awaited && row.follows_updates(part.1) && has_update(row, part.1);
+    let needs_approval = row.needs_approval(rollout.wave);
+    let erring = state.jobs_with_errors(tenant, name, None);
+    let erring = erring.filter_map(|(key, _)| state.part(tenant, name, &key.cluster));
+    let mut suspects = erring.chain(marked(PartMark::Failed)).filter(is_awaited);
+    let removals = Removals::of(state, tenant, row);
+    let rest = state.deployment_clusters_of(tenant, name);
+    let rest = rest.filter(|(_, part)| row.follows_updates(part) && !has_update(row, part));
+    rollout.phase == RolloutPhase::Updating
+        && !PlantedBug::NextWaveTooEarly.is_planted()
+        && marked(PartMark::Queued).next().is_none()
+        // No index has the extra copies that fail without an error, or the deferred updates.
+        && *row.spec.strategy.max_surge == 0
+        && !state.has_idle_probes(tenant, row)
+        && marked(PartMark::Pending).filter(is_awaited).any(|part| {
+            !*part.1.slow
+                && !UpdateEvidence::in_wave(state, row, part).is_settled()
+                && (!needs_approval || is_reachable(state, part.0))
+        })
+        && crashing_jobs(state, tenant, row).is_empty()
+        && flapping_jobs(state, tenant, row).is_empty()
+        && suspects.all(|part| failure(state, row, &removals, &[part]).is_none())
+        && adoption(state, (tenant, row), rollout.wave, rest).is_none()
+}
+
+/// The next step of a rollout that nothing halts. It reads all clusters.
+pub(crate) fn step_of_wave(
+    state: &State,
+    tenant: &Name,
+    row: &Deployment,
+    now: Timestamp,
+) -> Option<RolloutStep> {
+    let rollout = row.rollout.as_deref()?;
+    let parts = state.deployment_clusters_of(tenant, &row.meta.name);
     let parts = parts.filter(|(_, part)| row.follows_updates(part));
     let (updated, rest): (Vec<_>, Vec<_>) = parts.partition(|(_, part)| has_update(row, part));
     // All waves wait, so that none of those for production is skipped.
@@ -67,7 +109,8 @@ pub fn rollout_step(
     if let Some((cluster, reason)) = failed.or_else(|| drop_flapping(state, row, &mut awaited)) {
         return Some(fail(state, Some(cluster), reason));
     }
-    if let Some(step) = adoption(state, (tenant, row), rollout.wave, &rest).filter(|_| !is_barred) {
+    let adopted = adoption(state, (tenant, row), rollout.wave, rest.iter().copied());
+    if let Some(step) = adopted.filter(|_| !is_barred) {
         return Some(step);
     }
     let queue = WindowQueue::new(state, (tenant, row), *rollout.now, now);
@@ -215,20 +258,20 @@ fn drop_flapping(
 
 /// Gives the update at once to the clusters that have run it since before a restore of the control plane. If it takes
 /// another update back, it gives it to those that have that one.
-fn adoption(
+fn adoption<'a>(
     state: &State,
     (tenant, row): (&Name, &Deployment),
     wave: u32,
-    rest: &[Part<'_>],
+    rest: impl Iterator<Item = Part<'a>>,
 ) -> Option<RolloutStep> {
     let has_newer = state.has_newer_jobs(tenant, &row.meta.name, None);
     let takes_back = !state.is_before(17) && row.spec.runs_like(row.stable_spec());
     let undone = row.unpinned_specs().filter(|(.., spec)| takes_back && !spec.runs_like(&row.spec));
     let undone = Vec::from_iter(undone.map(|(revision, ..)| revision));
     let rest = (has_newer || !undone.is_empty()).then_some(rest)?;
-    let ready = rest.iter().filter(|part| {
+    let ready = rest.filter(|part| {
         undone.contains(&row.revision_on(part.1))
-            || has_newer && state.runs_newest_already(row, **part)
+            || has_newer && state.runs_newest_already(row, *part)
     });
     let clusters = Vec::from_iter(ready.map(|(at, _)| at.2.clone()));
     (!clusters.is_empty()).then(|| RolloutStep::Begin { wave: wave.max(1), clusters })

@@ -3,17 +3,53 @@
 use super::DeploymentClusterKey;
 use crate::{DeploymentCluster, DeploymentState, Job, JobKey, Name, Slot, State};
 
-fn is_down(part: &DeploymentCluster) -> bool {
-    matches!(part.state, DeploymentState::Down | DeploymentState::NoTargetClusters)
+/// A property by which the index finds the clusters of a deployment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum PartMark {
+    /// Its state would be another while its deployment is in progress.
+    Down,
+    /// It waits for its update.
+    Queued,
+    /// It is awaited, and has failed.
+    Failed,
+    /// It is awaited, and has pending jobs.
+    Pending,
+}
+
+impl PartMark {
+    pub(crate) const ALL: [Self; 4] = [Self::Down, Self::Queued, Self::Failed, Self::Pending];
+
+    pub(crate) fn fits(self, part: &DeploymentCluster) -> bool {
+        match self {
+            Self::Down => {
+                matches!(part.state, DeploymentState::Down | DeploymentState::NoTargetClusters)
+            }
+            Self::Queued => part.queued.is_some(),
+            Self::Failed => *part.awaited && part.state == DeploymentState::Error,
+            Self::Pending => *part.awaited && part.counts.pending > 0,
+        }
+    }
 }
 
 impl State {
+    /// The clusters of a deployment that have a mark, in order.
+    pub(crate) fn marked_parts(
+        &self,
+        tenant: &Name,
+        deployment: &Name,
+        mark: PartMark,
+    ) -> impl Iterator<Item = (&DeploymentClusterKey, &DeploymentCluster)> + use<'_> {
+        let first = (tenant.clone(), deployment.clone(), Name::first());
+        let all = self.index.marked_parts.range((mark, first.clone())..);
+        all.take_while(move |(own, at)| *own == mark && at.0 == first.0 && at.1 == first.1)
+            .filter_map(move |(_, at)| Some((at, self.deployment_clusters.get(at)?)))
+    }
+
     /// Marks the clusters whose summaries change when their deployment is in progress again.
     pub(crate) fn mark_down_parts(&mut self, tenant: &Name, deployment: &Name) {
-        let all =
-            self.index.down_parts.range((tenant.clone(), deployment.clone(), Name::first())..);
-        let own = all.take_while(|(of, name, _)| of == tenant && name == deployment);
-        self.dirty.deployment_clusters.extend(own.cloned());
+        let down = self.marked_parts(tenant, deployment, PartMark::Down);
+        let down: Vec<_> = down.map(|(at, _)| at.clone()).collect();
+        self.dirty.deployment_clusters.extend(down);
     }
 
     /// Marks the cluster of a job for every host if it gets or loses its copy, because a host out of contact counts only with one.
@@ -43,22 +79,27 @@ impl State {
         self.dirty.deployment_clusters.insert(key.clone());
         self.dirty.deployments.insert((key.0.clone(), key.1.clone()));
         self.dirty.clusters.insert((key.0.clone(), key.2.clone()));
+        let before = self.deployment_clusters.get(&key);
         let runs =
             |part: Option<&DeploymentCluster>| part.map(|part| (*part.runs, part.pinned.clone()));
-        let ran = runs(self.deployment_clusters.get(&key));
+        let ran = runs(before);
         let moves = ran != runs(part.as_ref());
-        let mark = |part: Option<&DeploymentCluster>| {
+        let note_of = |part: Option<&DeploymentCluster>| {
             let note = part?.label_note.as_deref()?;
             Some((key.0.clone(), key.1.clone(), note.is_kept, key.2.clone()))
         };
-        if let Some(was) = mark(self.deployment_clusters.get(&key)) {
+        if let Some(was) = note_of(before) {
             self.index.label_notes.remove(&was);
         }
-        self.index.label_notes.extend(mark(part.as_ref()));
-        if part.as_ref().is_some_and(is_down) {
-            self.index.down_parts.insert(key.clone());
-        } else if self.deployment_clusters.get(&key).is_some_and(is_down) {
-            self.index.down_parts.remove(&key);
+        self.index.label_notes.extend(note_of(part.as_ref()));
+        for mark in PartMark::ALL {
+            let [had, has] =
+                [before, part.as_ref()].map(|row| row.is_some_and(|row| mark.fits(row)));
+            if has && !had {
+                self.index.marked_parts.insert((mark, key.clone()));
+            } else if had && !has {
+                self.index.marked_parts.remove(&(mark, key.clone()));
+            }
         }
         match part {
             Some(part) => {
