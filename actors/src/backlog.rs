@@ -5,20 +5,29 @@
 
 use model::Name;
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     ops::Bound::{Excluded, Unbounded},
 };
 
 #[derive(Default)]
 pub(crate) struct Backlog {
-    waiting: BTreeSet<Name>,
+    /// Each cluster with its changed deployments; `None` for all.
+    waiting: BTreeMap<Name, Option<BTreeSet<Name>>>,
     /// The cluster that was taken last.
     last: Option<Name>,
 }
 
 impl Backlog {
     pub(crate) fn add(&mut self, clusters: impl IntoIterator<Item = Name>) {
-        self.waiting.extend(clusters);
+        self.waiting.extend(clusters.into_iter().map(|cluster| (cluster, None)));
+    }
+
+    /// Adds a cluster on which only one deployment has changed.
+    pub(crate) fn add_deployment(&mut self, cluster: &Name, deployment: &Name) {
+        let only = self.waiting.entry(cluster.clone()).or_insert(Some(BTreeSet::new()));
+        if let Some(only) = only {
+            only.insert(deployment.clone());
+        }
     }
 
     pub(crate) fn remove(&mut self, cluster: &Name) {
@@ -29,14 +38,12 @@ impl Backlog {
         self.waiting.is_empty()
     }
 
-    /// Takes the cluster whose turn it is.
-    pub(crate) fn take(&mut self) -> Option<Name> {
+    /// Takes the cluster whose turn it is, with its changed deployments.
+    pub(crate) fn take(&mut self) -> Option<(Name, Option<BTreeSet<Name>>)> {
         let from = self.last.take().map_or(Unbounded, Excluded);
-        let next =
-            self.waiting.range((from, Unbounded)).next().or(self.waiting.first()).cloned()?;
-        self.waiting.remove(&next);
-        self.last = Some(next.clone());
-        Some(next)
+        let later = self.waiting.range((from, Unbounded)).next();
+        let next = later.or(self.waiting.first_key_value())?.0.clone();
+        self.waiting.remove_entry(&*self.last.insert(next))
     }
 }
 
@@ -51,9 +58,24 @@ mod tests {
         backlog.add(["a", "b", "c"].map(name));
         let mut take = || {
             backlog.add([name("a")]);
-            backlog.take().unwrap()
+            backlog.take().unwrap().0
         };
         assert_eq!([take(), take(), take(), take()], ["a", "b", "c", "a"].map(name));
         assert!(backlog.is_empty() && backlog.take().is_none());
+    }
+
+    #[test]
+    fn a_change_of_the_whole_cluster_includes_those_of_its_deployments() {
+        let [a, b, c, shop, till] =
+            ["a", "b", "c", "shop", "till"].map(|text| Name::new(text).unwrap());
+        let mut backlog = Backlog::default();
+        backlog.add([a.clone()]);
+        for cluster in [&a, &b, &c] {
+            backlog.add_deployment(cluster, &shop);
+        }
+        backlog.add([b.clone()]);
+        backlog.add_deployment(&c, &till);
+        let taken = Vec::from_iter(std::iter::from_fn(|| backlog.take()));
+        assert_eq!(taken, [(a, None), (b, None), (c, Some(BTreeSet::from([shop, till])))]);
     }
 }

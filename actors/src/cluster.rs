@@ -1,8 +1,8 @@
 //! The actor of one cluster. It plans the cluster's jobs, proposes the plan and supervises the job
 //! actors.
 //!
-//! An actor without a resident's place ends after its first successful run, and its tenant starts another for the next
-//! change. It needs no timer: the tenant's actor proposes the deadlines of jobs, and passes on the sweep of the root.
+//! An actor without a resident's place ends after its first successful run, and its tenant takes over
+//! again. It needs no timer: the tenant's actor proposes the deadlines of jobs, and passes on the sweep of the root.
 
 use crate::{
     children::Children,

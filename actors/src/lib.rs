@@ -4,7 +4,7 @@
 //! ```text
 //! root                      one per control node; reads the watch, starts and stops tenant actors
 //! └── tenant                one per tenant that this node owns, or owns a cluster of
-//!     └── cluster           one per cluster that this node owns, in a large fleet only while it has work: plans jobs and their hosts
+//!     └── cluster           one per cluster that this node owns, in a large fleet only for unusual work: plans jobs and their hosts
 //!         └── job           one per job whose current state differs from the scheduled one
 //! ```
 //!

@@ -4,7 +4,6 @@
 //! resources move. A new node takes an even share from all others.
 
 use model::{Name, NodeId, State};
-use std::collections::BTreeSet;
 
 /// The control nodes that the state lists as alive, in order. If there are none, as in a new
 /// cluster, the asking node `me` owns everything.
@@ -17,26 +16,6 @@ pub fn live_nodes(state: &State, me: NodeId) -> Vec<NodeId> {
 /// The node that reconciles a cluster, among `live`. `None` if `live` is empty.
 pub fn cluster_owner(live: &[NodeId], tenant: &Name, cluster: &Name) -> Option<NodeId> {
     owner(live, &[tenant.as_str(), cluster.as_str()])
-}
-
-/// The clusters of a tenant, in order. A deleted cluster is included while a deployment still has
-/// jobs in it.
-pub(crate) fn clusters_of(state: &State, tenant: &Name) -> BTreeSet<Name> {
-    // "0" is the smallest valid name, so the range starts at the tenant's first row.
-    let Ok(first) = Name::new("0") else { return BTreeSet::new() };
-    let rows = state.clusters.range((tenant.clone(), first.clone())..);
-    let rows = rows.map(|((of, cluster), _)| (of, cluster));
-    let parts = state.deployment_clusters.range((tenant.clone(), first.clone(), first)..);
-    let parts = parts.map(|((of, _, cluster), _)| (of, cluster));
-    let of_tenant = |(of, _): &(&Name, &Name)| *of == tenant;
-    let all = rows.take_while(of_tenant).chain(parts.take_while(of_tenant));
-    all.map(|(_, cluster)| cluster.clone()).collect()
-}
-
-/// Whether [`clusters_of`] contains the cluster.
-pub(crate) fn is_cluster(state: &State, tenant: &Name, cluster: &Name) -> bool {
-    state.cluster(tenant, cluster).is_some()
-        || state.deployments_on(tenant, cluster).next().is_some()
 }
 
 /// The node that reconciles a tenant (expands its deployments, updates their status), among `live`.

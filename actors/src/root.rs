@@ -4,8 +4,8 @@
 use crate::{
     children::Children,
     context::ActorContext,
-    ownership::{cluster_owner, clusters_of, live_nodes, tenant_owner},
-    route::{WakeTargets, route},
+    ownership::{cluster_owner, live_nodes, tenant_owner},
+    route::{TenantPart, WakeTargets, route},
     status::ActorPath,
     tenant::{TenantActor, TenantArguments, TenantMessage},
     wakeups::{ChangedScope, Wakeups},
@@ -47,19 +47,11 @@ pub(crate) enum CrashTarget {
     Job(model::JobKey),
 }
 
-/// A changed part of a tenant, as in [`WakeTargets`].
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum TenantPart {
-    Rollouts,
-    Deployments,
-    Cluster(Name),
-}
-
 pub(crate) struct RootState<L> {
     context: ActorContext<L>,
     wakeups: Wakeups<(Name, TenantPart)>,
     tenants: Children<Name, TenantMessage>,
-    child_wakeups: BTreeMap<Name, Wakeups<Name>>,
+    child_wakeups: BTreeMap<Name, Wakeups<TenantPart>>,
     watch_reader: Option<WatchReader>,
 }
 
@@ -149,7 +141,8 @@ impl<L: Ledger> RootState<L> {
         let live = live_nodes(&fork, me);
         let wants = |tenant: &Name| {
             let owns = |cluster: &Name| cluster_owner(&live, tenant, cluster) == Some(me);
-            tenant_owner(&live, tenant) == Some(me) || clusters_of(&fork, tenant).iter().any(owns)
+            tenant_owner(&live, tenant) == Some(me)
+                || fork.clusters_of(tenant).map(|row| &row.meta.name).any(owns)
         };
         let looked_at: BTreeSet<Name> = if touched.all {
             fork.tenants.iter().map(|(name, _)| name.clone()).chain(self.tenants.names()).collect()
@@ -179,27 +172,12 @@ impl<L: Ledger> RootState<L> {
     }
 
     fn wake(&self, tenant: &Name, touched: &ChangedScope<(Name, TenantPart)>) {
-        let mut needs_run = false;
-        let more = if touched.all {
-            ChangedScope::everything()
-        } else {
-            let mut more = ChangedScope { own: false, all: false, children: BTreeSet::new() };
-            for (_, part) in touched
-                .children
-                .range((tenant.clone(), TenantPart::Rollouts)..)
-                .take_while(|(name, _)| name == tenant)
-            {
-                match part {
-                    TenantPart::Rollouts => needs_run = true,
-                    TenantPart::Deployments => more.own = true,
-                    TenantPart::Cluster(cluster) => drop(more.children.insert(cluster.clone())),
-                }
-            }
-            more
-        };
+        let all = touched.children.range((tenant.clone(), TenantPart::Rollouts)..);
+        let own = all.take_while(|(name, _)| name == tenant).map(|(_, part)| part.clone());
+        let more = ChangedScope { own: false, all: touched.all, children: own.collect() };
         if let (Some(actor), Some(wakeups)) =
             (self.tenants.get(tenant), self.child_wakeups.get(tenant))
-            && (wakeups.add(more) || needs_run && wakeups.request_run())
+            && wakeups.add(more)
         {
             // The send fails if the actor just crashed; after its restart it reads everything.
             let _ = actor.cast(TenantMessage::Wake);
@@ -308,7 +286,9 @@ async fn read_watch<L: Ledger>(
                 Some(Ok(event)) => {
                     let mut route_of = WakeTargets::default();
                     ledger.read(|state| route(state, &event.changes, &mut route_of));
-                    if wakeups.add(touched(route_of)) && root.cast(RootMessage::Wake).is_err() {
+                    let WakeTargets { ownership: all, parts: children } = route_of;
+                    let touched = ChangedScope { own: false, all, children };
+                    if wakeups.add(touched) && root.cast(RootMessage::Wake).is_err() {
                         return;
                     }
                 }
@@ -317,20 +297,4 @@ async fn read_watch<L: Ledger>(
             }
         }
     }
-}
-
-fn touched(route: WakeTargets) -> ChangedScope<(Name, TenantPart)> {
-    let mut touched = ChangedScope { own: false, all: route.ownership, children: BTreeSet::new() };
-    for (tenant, below) in route.tenants {
-        if below.rollouts {
-            touched.children.insert((tenant.clone(), TenantPart::Rollouts));
-        }
-        if below.own {
-            touched.children.insert((tenant.clone(), TenantPart::Deployments));
-        }
-        for cluster in below.clusters {
-            touched.children.insert((tenant.clone(), TenantPart::Cluster(cluster)));
-        }
-    }
-    touched
 }

@@ -1,27 +1,31 @@
 //! Maps changed rows to the actors that must run. Only this module knows which kind of resource
 //! concerns which actor.
 
-use model::{DeploymentState, Key, Name, ObjectKind, Row, RowChange, State, WorkCursor};
-use std::collections::{BTreeMap, BTreeSet};
+use model::{
+    DeploymentState, Key, Name, ObjectKind, Row, RowChange, State, Tenant, Work, WorkCursor,
+};
+use std::collections::BTreeSet;
 
 /// The actors that must run after a change.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct WakeTargets {
     /// Control nodes changed, so ownership must be checked again.
     pub(crate) ownership: bool,
-    /// Actors by tenant.
-    pub(crate) tenants: BTreeMap<Name, TenantWakeTargets>,
+    /// The changed parts of tenants. Each makes the actor of its tenant run.
+    pub(crate) parts: BTreeSet<(Name, TenantPart)>,
 }
 
-/// The actors of one tenant that must run.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct TenantWakeTargets {
-    /// The tenant actor must check all its deployments.
-    pub(crate) own: bool,
-    /// The tenant actor must look at its windows, operations and rollouts, as it does in each run.
-    pub(crate) rollouts: bool,
-    /// These cluster actors must run, and the tenant actor must check the deployments there.
-    pub(crate) clusters: BTreeSet<Name>,
+/// A changed part of a tenant.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TenantPart {
+    /// Its windows, operations, rollouts or steps, which its actor looks at in each run.
+    Rollouts,
+    /// All its deployments.
+    Deployments,
+    /// All deployments on a cluster. The actor of that cluster must run too.
+    Cluster(Name),
+    /// One deployment, on all clusters or on one. The actor of that one must run too.
+    Jobs(Name, Option<Name>),
 }
 
 /// Adds the actors for `changes` to `route`. `state` is at the revision of the changes or a later
@@ -34,9 +38,11 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             Key::Deployment(..) if is_only_summary(change) => {}
             // The actor takes one step after the other by itself, and the jobs wait for the last one.
             Key::Tenant(_) if is_only_step(change) => {}
-            Key::Tenant(tenant) | Key::Deployment(tenant, _) | Key::Package(tenant, _, _) => {
-                route.tenant(tenant).own = true;
-            }
+            Key::Tenant(tenant) => route.tenant_changed(state, tenant, change),
+            Key::Deployment(tenant, name) => route.jobs(state, (tenant, name), None),
+            // No job has it yet.
+            Key::Package(..) if change.before.is_none() => {}
+            Key::Package(tenant, ..) => route.add(tenant, TenantPart::Deployments),
             // New volumes on any cluster have waited for it.
             Key::Host(tenant, _) if reveals_past(change) => route.all_clusters(state, tenant),
             // A fleet that connects again needs the processor for its sessions.
@@ -47,13 +53,22 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
                 let volumes = state.volumes_on(tenant, host).map(|(key, _)| &key.cluster);
                 let clusters =
                     state.cluster_of(tenant, host).into_iter().chain(jobs).chain(volumes);
-                route.tenant(tenant).clusters.extend(clusters.cloned());
+                clusters.for_each(|cluster| route.cluster(tenant, cluster));
             }
-            Key::DeploymentCluster(tenant, ..)
-                if (route.tenant(tenant).own || state.pending_work(tenant).is_some())
+            Key::DeploymentCluster(tenant, name, _)
+                if (route
+                    .parts
+                    .contains(&(tenant.clone(), TenantPart::Jobs(name.clone(), None)))
+                    || state.is_in_steps(tenant, name))
                     && only_begins(state, change) => {}
+            Key::DeploymentCluster(tenant, name, cluster) if change.after.is_some() => {
+                route.jobs(state, (tenant, name), Some(cluster));
+            }
             Key::Cluster(tenant, cluster) | Key::DeploymentCluster(tenant, _, cluster) => {
-                route.tenant(tenant).clusters.insert(cluster.clone());
+                route.cluster(tenant, cluster);
+            }
+            Key::Job(key) if keeps_orders(change) => {
+                route.jobs(state, (&key.tenant, &key.deployment), Some(&key.cluster));
             }
             Key::Job(key) => route.cluster(&key.tenant, &key.cluster),
             // Jobs may wait for it, and it may have a deadline.
@@ -63,25 +78,9 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             Key::Image(tenant, _) if change.before.is_some() && change.after.is_some() => {
                 route.all_clusters(state, tenant);
             }
-            // Its hosts may get other proxies, and other times for their windows.
-            Key::Object(tenant, ObjectKind::Site, site) => {
-                let hosts = state.hosts_at(tenant, site);
-                let clusters = hosts.filter_map(|host| state.cluster_of(tenant, host));
-                route.tenant(tenant).clusters.extend(clusters.cloned());
-                route.tenant(tenant).rollouts = true;
-            }
-            // Jobs may wait for the secret of their own site.
-            Key::Object(tenant, ObjectKind::Secret, secret) => {
-                for (_, cluster) in state.sites_with_secret(tenant, secret) {
-                    route.tenant(tenant).clusters.insert(cluster);
-                }
-            }
-            // No plan for jobs reads them. They act through the rows of rollouts and hosts, which wake their clusters.
-            Key::Object(tenant, ObjectKind::Window | ObjectKind::Operation, _) => {
-                route.tenant(tenant).rollouts = true;
-            }
+            Key::Object(tenant, kind, name) => route.object(state, tenant, *kind, name),
             Key::Backup(key) if has_new_rehearsal(change) => {
-                route.tenant(&key.tenant).rollouts = true
+                route.add(&key.tenant, TenantPart::Rollouts)
             }
             Key::Image(..)
             | Key::Binding(..)
@@ -96,7 +95,6 @@ pub(crate) fn route(state: &State, changes: &[RowChange], route: &mut WakeTarget
             | Key::Sync(..)
             | Key::Backup(_)
             | Key::ClusterList(..)
-            | Key::Object(..)
             | Key::Content(..)
             | Key::Release(_)
             | Key::Run(_)
@@ -120,13 +118,26 @@ fn only_begins(state: &State, change: &RowChange) -> bool {
         && state.users_of(tenant, deployment).next().is_none()
 }
 
+/// Whether a job is new and has no host, or runs on under the same orders. It then takes and frees nothing on its host.
+fn keeps_orders(change: &RowChange) -> bool {
+    let Some(Row::Job(is)) = &change.after else { return false };
+    let Some(Row::Job(was)) = &change.before else { return is.placements.is_empty() };
+    (was.active, &was.workload, was.placements.len())
+        == (is.active, &is.workload, is.placements.len())
+        && was.placements.iter().zip(&is.placements).all(|(was, is)| {
+            is.scheduled.active && (&was.host, &was.scheduled) == (&is.host, &is.scheduled)
+        })
+}
+
 /// Whether a tenant's recorded work has only advanced. After each pass the jobs of its deployments may change.
 fn is_only_step(change: &RowChange) -> bool {
     let (Some(Row::Tenant(was)), Some(Row::Tenant(is))) = (&change.before, &change.after) else {
         return false;
     };
-    let is_under_way = is.pending.as_deref().is_some_and(|work| work.cursor != WorkCursor::Start);
-    was.pending.is_some() && is_under_way && was.meta == is.meta
+    was.meta == is.meta
+        && was.pending.as_deref().zip(is.pending.as_deref()).is_some_and(|(was, is)| {
+            is.cursor != WorkCursor::Start && (&was.items, &was.later) == (&is.items, &is.later)
+        })
 }
 
 /// Whether a host that a restored backup lacks has reported its data, or was given up.
@@ -166,16 +177,62 @@ fn is_only_summary(change: &RowChange) -> bool {
 }
 
 impl WakeTargets {
+    /// Adds the jobs of a deployment, on one cluster or on all. Those of any other one may wait for a provider.
+    fn jobs(&mut self, state: &State, (tenant, name): (&Name, &Name), cluster: Option<&Name>) {
+        let is_provider = state.users_of(tenant, name).next().is_some();
+        match cluster {
+            Some(cluster) if is_provider => self.cluster(tenant, cluster),
+            None if is_provider => self.add(tenant, TenantPart::Deployments),
+            _ => self.add(tenant, TenantPart::Jobs(name.clone(), cluster.cloned())),
+        }
+    }
+
+    /// If only the recorded work has changed, adds the deployments whose jobs have waited for it.
+    fn tenant_changed(&mut self, state: &State, tenant: &Name, change: &RowChange) {
+        let (Some(Row::Tenant(was)), Some(Row::Tenant(is))) = (&change.before, &change.after)
+        else {
+            return self.add(tenant, TenantPart::Deployments);
+        };
+        let is_same = **is == Tenant { pending: is.pending.clone(), ..Tenant::clone(was) };
+        self.add(tenant, if is_same { TenantPart::Rollouts } else { TenantPart::Deployments });
+        for work in was.pending.iter().flat_map(|work| work.items.iter().chain(&work.later)) {
+            match work {
+                Work::Deployment(name, _) => self.jobs(state, (tenant, name), None),
+                _ => self.add(tenant, TenantPart::Deployments),
+            }
+        }
+    }
+
+    fn object(&mut self, state: &State, tenant: &Name, kind: ObjectKind, name: &Name) {
+        match kind {
+            // Its hosts may get other proxies, and other times for their windows.
+            ObjectKind::Site => {
+                let hosts = state.hosts_at(tenant, name);
+                let clusters = hosts.filter_map(|host| state.cluster_of(tenant, host));
+                clusters.for_each(|cluster| self.cluster(tenant, cluster));
+                self.add(tenant, TenantPart::Rollouts);
+            }
+            // Jobs may wait for the secret of their own site.
+            ObjectKind::Secret => {
+                for (_, cluster) in state.sites_with_secret(tenant, name) {
+                    self.add(tenant, TenantPart::Cluster(cluster));
+                }
+            }
+            // No plan for jobs reads them. They act through the rows of rollouts and hosts, which wake their clusters.
+            ObjectKind::Window | ObjectKind::Operation => self.add(tenant, TenantPart::Rollouts),
+            _ => {}
+        }
+    }
+
     fn cluster(&mut self, tenant: &Name, cluster: &Name) {
-        self.tenant(tenant).clusters.insert(cluster.clone());
+        self.add(tenant, TenantPart::Cluster(cluster.clone()));
     }
 
     fn all_clusters(&mut self, state: &State, tenant: &Name) {
-        let all = state.clusters.iter().filter(|((of, _), _)| of == tenant);
-        self.tenant(tenant).clusters.extend(all.map(|((_, name), _)| name.clone()));
+        state.clusters_of(tenant).for_each(|row| self.cluster(tenant, &row.meta.name));
     }
 
-    fn tenant(&mut self, tenant: &Name) -> &mut TenantWakeTargets {
-        self.tenants.entry(tenant.clone()).or_default()
+    fn add(&mut self, tenant: &Name, part: TenantPart) {
+        self.parts.insert((tenant.clone(), part));
     }
 }

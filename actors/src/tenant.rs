@@ -3,26 +3,25 @@
 //!
 //! Two owners for a moment are harmless, and a change of leader moves no ownership.
 
+mod clusters;
+
 use crate::{
     backlog::Backlog,
     children::Children,
-    cluster::{ClusterActor, ClusterArguments, ClusterMessage},
+    cluster::ClusterMessage,
     context::{ActorContext, RunResult},
     deadlines, maintenance,
-    ownership::{cluster_owner, clusters_of, is_cluster, live_nodes, tenant_owner},
+    ownership::{live_nodes, tenant_owner},
+    route::TenantPart,
     status::ActorPath,
     timer::Timer,
     wakeups::{ChangedScope, Wakeups},
 };
 use consensus::Ledger;
-use model::{Command, DueHosts, JobKey, Name, NodeId, State, Timestamp};
+use model::{Command, DueHosts, JobKey, Name, State, Timestamp};
 use planner::Plan;
-use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    marker::PhantomData,
-    time::Duration,
-};
+use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
+use std::{collections::BTreeMap, marker::PhantomData, time::Duration};
 use tokio::{task::JoinError, time::Instant};
 
 /// Other tasks get a turn after this many clusters.
@@ -34,6 +33,8 @@ const RUN_CLUSTERS: usize = 1_024;
 /// A look at rollouts and operations reads all their clusters and hosts. Each of them delays the next look by this
 /// time, so that looking takes the same small share of a core in a fleet of any size.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(20);
+/// The gate of a rehearsal costs as much as this many rows.
+const ROWS_PER_REHEARSAL: usize = 25;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Rollouts wait for the steps of changes at most this long, so that a busy tenant still halts a failed update.
 const HOLD_MAX: Duration = Duration::from_secs(15);
@@ -58,16 +59,18 @@ pub(crate) enum TenantMessage {
 pub(crate) struct TenantArguments<L> {
     pub(crate) context: ActorContext<L>,
     pub(crate) tenant: Name,
-    pub(crate) wakeups: Wakeups<Name>,
+    pub(crate) wakeups: Wakeups<TenantPart>,
 }
 
 pub(crate) struct TenantState<L> {
     context: ActorContext<L>,
     tenant: Name,
     path: ActorPath,
-    wakeups: Wakeups<Name>,
+    wakeups: Wakeups<TenantPart>,
     clusters: Children<Name, ClusterMessage>,
     child_wakeups: BTreeMap<Name, Wakeups<JobKey>>,
+    /// The changed clusters of this node that have no actor, because all places are taken.
+    unplanned: Backlog,
     /// The clusters that have to run, and have no actor yet.
     unstarted: Backlog,
     timer: Timer,
@@ -103,6 +106,7 @@ impl<L: Ledger> Actor for TenantActor<L> {
             wakeups,
             clusters,
             child_wakeups,
+            unplanned: Backlog::default(),
             unstarted: Backlog::default(),
             timer: Timer::default(),
             backlog: Backlog::default(),
@@ -182,11 +186,7 @@ impl<L: Ledger> TenantState<L> {
         let mut again = self.context.sweep(&self.path);
         let (mut report, mut run) = ("owned by another node".to_owned(), RunResult::default());
         if tenant_owner(&live, &self.tenant) == Some(me) {
-            self.backlog.add(if touched.own || touched.all {
-                clusters_of(&fork, &self.tenant)
-            } else {
-                touched.children.clone()
-            });
+            self.add_to_backlog(&fork, &touched);
             let (mut plan, clusters) = self.plan().await?;
             let now = self.context.state_time();
             let overdue = deadlines::overdue_at(&fork, now);
@@ -219,16 +219,43 @@ impl<L: Ledger> TenantState<L> {
             self.backlog = Backlog::default();
             self.due_hosts = DueHosts::default();
         }
+        self.sync_children(myself, (&fork, &live), touched).await?;
+        let assigned = self.assign_hosts(myself).await?;
+        if assigned.error.is_some() {
+            again = again.min(self.context.debounce() * 20);
+        } else if !self.unplanned.is_empty() && run.error.is_none() {
+            again = self.context.debounce();
+        }
         self.context.statuses.update(&self.path, |status| {
             status.runs += 1;
-            status.proposed += run.proposed;
+            status.proposed += run.proposed + assigned.proposed;
             status.revision = fork.globals.revision.0;
             status.last_run = report;
-            status.last_error = run.error.or(status.last_error.take());
+            status.last_error = run.error.or(assigned.error).or(status.last_error.take());
         });
-        self.sync_children(myself, (&fork, &live), touched).await?;
         self.timer.set(myself, again, TenantMessage::Run);
         Ok(())
+    }
+
+    fn add_to_backlog(&mut self, fork: &State, touched: &ChangedScope<TenantPart>) {
+        if touched.all || touched.children.contains(&TenantPart::Deployments) {
+            return self
+                .backlog
+                .add(fork.clusters_of(&self.tenant).map(|row| row.meta.name.clone()));
+        }
+        for part in &touched.children {
+            match part {
+                TenantPart::Cluster(cluster) => self.backlog.add([cluster.clone()]),
+                TenantPart::Jobs(name, Some(cluster)) => self.backlog.add_deployment(cluster, name),
+                // Otherwise its last step brings it back.
+                TenantPart::Jobs(name, None) if !fork.is_in_steps(&self.tenant, name) => {
+                    for ((.., cluster), _) in fork.deployment_clusters_of(&self.tenant, name) {
+                        self.backlog.add_deployment(cluster, name);
+                    }
+                }
+                TenantPart::Jobs(..) | TenantPart::Rollouts | TenantPart::Deployments => {}
+            }
+        }
     }
 
     /// Plans the next clusters of the backlog one by one, and yields to other tasks in between. Also returns them.
@@ -236,11 +263,15 @@ impl<L: Ledger> TenantState<L> {
         let (mut due, mut clusters) = (planner::JobsToSync::default(), Vec::new());
         while due.count() < RUN_JOBS
             && clusters.len() < RUN_CLUSTERS
-            && let Some(cluster) = self.backlog.take()
+            && let Some((cluster, only)) = self.backlog.take()
         {
             let (tenant, at) = (self.tenant.clone(), cluster.clone());
             let look = move |state: &State| {
-                due.add(state, &tenant, &at);
+                // A held update may depend on any other deployment.
+                due.add_some(state, &tenant, &at, |name| {
+                    only.as_ref().is_none_or(|only| only.contains(name))
+                        || state.jobs_with_errors(&tenant, name, Some(&at)).next().is_some()
+                });
                 due
             };
             due = self.context.plan((&self.tenant, &cluster), look).await?;
@@ -263,9 +294,10 @@ impl<L: Ledger> TenantState<L> {
     fn look_at_rollouts(&mut self, fork: &State, now: Timestamp) -> Vec<Command> {
         let rolling = fork
             .deployments_of(&self.tenant)
-            .filter(|row| row.rollout.is_some() || row.restart.is_some());
+            .filter(|row| row.rollout.is_some() || row.restart.is_some())
+            .map(|row| if *row.spec.strategy.rehearse { ROWS_PER_REHEARSAL } else { 1 });
         let operations = maintenance::next_look(fork, &self.tenant).is_some();
-        let walks = rolling.count() + usize::from(operations);
+        let walks = rolling.sum::<usize>() + usize::from(operations);
         let rows = walks * fork.clusters.len().max(fork.hosts.len());
         let pause = PAUSE_PER_ROW * u32::try_from(rows).unwrap_or(u32::MAX);
         self.look_at =
@@ -279,105 +311,5 @@ impl<L: Ledger> TenantState<L> {
             commands.extend(planner::advance_rollouts(fork, &self.tenant, now));
         }
         commands
-    }
-
-    /// Stops actors of clusters that this node lost, starts actors of new ones and wakes touched
-    /// ones.
-    async fn sync_children(
-        &mut self,
-        myself: &ActorRef<TenantMessage>,
-        (fork, live): (&State, &[NodeId]),
-        touched: ChangedScope<Name>,
-    ) -> Result<(), ActorProcessingErr> {
-        let looked_at: BTreeSet<Name> = if touched.all {
-            clusters_of(fork, &self.tenant).into_iter().chain(self.clusters.names()).collect()
-        } else {
-            touched.children
-        };
-        let me = Some(self.context.ledger.node_id());
-        for cluster in looked_at {
-            let is_there = is_cluster(fork, &self.tenant, &cluster);
-            if !is_there || cluster_owner(live, &self.tenant, &cluster) != me {
-                self.clusters.stop(&cluster);
-                self.child_wakeups.remove(&cluster);
-                self.unstarted.remove(&cluster);
-            } else if self.clusters.get(&cluster).is_some() {
-                self.wake(&cluster);
-            } else if self.clusters.len() >= CLUSTER_ACTORS_MAX {
-                self.unstarted.add([cluster]);
-            } else if !self.clusters.waits(&cluster) {
-                self.start(myself, cluster).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Forgets a cluster whose actor has ended, unless it changed after that actor began its last run.
-    fn ended(&mut self, cell: &ActorCell) {
-        let Some(cluster) = self.clusters.ended(cell) else { return };
-        let wakeups = self.child_wakeups.remove(&cluster);
-        if wakeups.is_some_and(|wakeups| !wakeups.take().is_empty()) {
-            self.unstarted.add([cluster]);
-        }
-    }
-
-    /// Gives the free places to the clusters that wait for an actor.
-    async fn start_next(
-        &mut self,
-        myself: &ActorRef<TenantMessage>,
-    ) -> Result<(), ActorProcessingErr> {
-        while self.clusters.len() < CLUSTER_ACTORS_MAX
-            && let Some(cluster) = self.unstarted.take()
-        {
-            // A crashed actor reads everything after its restart.
-            if !self.clusters.waits(&cluster) {
-                self.start(myself, cluster).await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn wake(&self, cluster: &Name) {
-        let own = ChangedScope { own: true, all: false, children: BTreeSet::new() };
-        if let (Some(actor), Some(wakeups)) =
-            (self.clusters.get(cluster), self.child_wakeups.get(cluster))
-            && wakeups.add(own)
-        {
-            // The send fails if the actor just crashed or ended. Its successor reads everything.
-            let _ = actor.cast(ClusterMessage::Wake);
-        }
-    }
-
-    async fn start(
-        &mut self,
-        myself: &ActorRef<TenantMessage>,
-        cluster: Name,
-    ) -> Result<(), ActorProcessingErr> {
-        self.unstarted.remove(&cluster);
-        let wakeups =
-            self.child_wakeups.entry(cluster.clone()).or_insert_with(Wakeups::new).clone();
-        let arguments = ClusterArguments {
-            context: self.context.clone(),
-            tenant: self.tenant.clone(),
-            cluster: cluster.clone(),
-            wakeups,
-        };
-        let (actor, _) =
-            Actor::spawn_linked(None, ClusterActor(PhantomData), arguments, myself.get_cell())
-                .await?;
-        self.clusters.put(cluster, actor);
-        Ok(())
-    }
-
-    fn crashed(
-        &self,
-        myself: &ActorRef<TenantMessage>,
-        cluster: Name,
-        delay: Duration,
-        error: &str,
-    ) {
-        let path = ActorPath::Cluster(self.tenant.clone(), cluster.clone());
-        self.context.statuses.restarting(&path, delay, error);
-        myself.send_after(delay, move || TenantMessage::Restart(cluster));
     }
 }

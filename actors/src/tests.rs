@@ -8,6 +8,7 @@ use crate::{
     ActorStatus, Actors, ActorsConfig,
     context::ActorContext,
     root::{CrashTarget, RootMessage},
+    route::{TenantPart, WakeTargets, route},
 };
 use consensus::{Ledger, MemoryLedger, Proposal};
 use model::{
@@ -164,6 +165,19 @@ impl ActorFixture {
         let spec = DeploymentSpec::new(name("shop"), "1.0".into(), targets);
         let tenant = name("acme");
         Command::ApplyDeployment { tenant, draft: draft("shop"), spec: Box::new(spec) }
+    }
+
+    /// The parts of the tenant that these changes wake.
+    fn woken(&self, changes: &[model::RowChange]) -> Vec<TenantPart> {
+        let mut woken = WakeTargets::default();
+        self.ledger.read(|state| route(state, changes, &mut woken));
+        woken.parts.into_iter().map(|(_, part)| part).collect()
+    }
+
+    async fn woken_by(&self, caller: Caller, command: Command) -> Vec<TenantPart> {
+        let mut watch = self.ledger.watch(*self.ledger.applied().borrow()).unwrap();
+        self.propose_as(caller, command).await;
+        self.woken(&watch.try_next().unwrap().unwrap().changes)
     }
 
     /// Number of jobs with a host.

@@ -3,10 +3,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, PoisonError},
 };
 
 /// The part of an actor's scope that changed.
@@ -31,25 +28,20 @@ impl<T: Ord> ChangedScope<T> {
     }
 }
 
-/// The pending changes of one actor, and whether it has to run without any. Sender and actor share them.
+/// The pending changes of one actor. Sender and actor share them.
 #[derive(Debug)]
-pub(crate) struct Wakeups<T: Ord>(Arc<Mutex<ChangedScope<T>>>, Arc<AtomicBool>);
+pub(crate) struct Wakeups<T: Ord>(Arc<Mutex<ChangedScope<T>>>);
 
 impl<T: Ord> Clone for Wakeups<T> {
     fn clone(&self) -> Self {
-        Self(self.0.clone(), self.1.clone())
+        Self(self.0.clone())
     }
 }
 
 impl<T: Ord> Wakeups<T> {
     pub(crate) fn new() -> Self {
         let empty = ChangedScope { own: false, all: false, children: BTreeSet::new() };
-        Self(Arc::new(Mutex::new(empty)), Arc::default())
-    }
-
-    /// Asks for a run, although nothing in the scope has changed. True if a wake message must be sent.
-    pub(crate) fn request_run(&self) -> bool {
-        !self.1.swap(true, Ordering::SeqCst)
+        Self(Arc::new(Mutex::new(empty)))
     }
 
     /// Adds changes. True if none were pending, so that a wake message must be sent.
@@ -67,7 +59,6 @@ impl<T: Ord> Wakeups<T> {
 
     /// Takes all pending changes.
     pub(crate) fn take(&self) -> ChangedScope<T> {
-        self.1.store(false, Ordering::SeqCst);
         let empty = ChangedScope { own: false, all: false, children: BTreeSet::new() };
         std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), empty)
     }
@@ -85,14 +76,6 @@ mod tests {
         assert!(!wakeups.add(one(2)));
         assert_eq!(wakeups.take().children, BTreeSet::from([1, 2]));
         assert!(wakeups.add(one(3)), "after `take` the next change needs a wake message");
-    }
-
-    #[test]
-    fn run_is_requested_once_until_it_begins() {
-        let wakeups = Wakeups::<u8>::new();
-        assert!(wakeups.request_run() && !wakeups.request_run());
-        wakeups.take();
-        assert!(wakeups.request_run());
     }
 
     #[test]

@@ -28,7 +28,7 @@ mod sync_jobs;
 
 use std::collections::BTreeSet;
 
-use model::{Command, Group, JobKey, Name, State, Timestamp};
+use model::{Command, Group, Host, JobKey, Name, Placement, State, Timestamp};
 
 pub use advance_rollouts::advance_rollouts;
 pub use advance_time::{advance_time, next_wake};
@@ -93,6 +93,17 @@ pub fn plan_cluster(state: &State, tenant: &Name, cluster: &Name) -> Plan {
     let placed = place::place_unchanged(state, tenant, cluster, &changed);
     plan.join(placed);
     plan
+}
+
+/// Whether all jobs of a cluster have hosts, and keep them. [`plan_cluster`] could then only end copies, which
+/// [`JobsToSync`] finds too.
+pub fn is_placed(state: &State, tenant: &Name, cluster: &Name) -> bool {
+    let stays = |copy: &Placement| {
+        copy.scheduled.active && state.host(tenant, &copy.host).is_some_and(Host::is_connected)
+    };
+    let mut jobs = state.jobs_in(tenant, cluster);
+    jobs.all(|(_, job)| !job.placements.is_empty() && job.placements.iter().all(stays))
+        && drain::drain(state, tenant, cluster, &BTreeSet::new()).is_empty()
 }
 
 /// The jobs that the `SyncJobs` and `EvictJobs` among `commands` change.

@@ -34,8 +34,19 @@ pub struct JobsToSync {
 impl JobsToSync {
     /// Adds the jobs of one cluster.
     pub fn add(&mut self, state: &State, tenant: &Name, cluster: &Name) {
+        self.add_some(state, tenant, cluster, |_| true);
+    }
+
+    /// Adds the jobs that some deployments have on one cluster.
+    pub fn add_some(
+        &mut self,
+        state: &State,
+        tenant: &Name,
+        cluster: &Name,
+        is_wanted: impl Fn(&Name) -> bool,
+    ) {
         let mut projected = ProjectedState::of(state);
-        for deployment in state.deployments_on(tenant, cluster) {
+        for deployment in state.deployments_on(tenant, cluster).filter(|name| is_wanted(name)) {
             self.add_cluster(&mut projected, (tenant, deployment, cluster));
         }
     }

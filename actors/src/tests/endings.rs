@@ -66,6 +66,17 @@ async fn change_during_the_last_run_starts_another_actor() {
 #[tokio::test(start_paused = true)]
 async fn actor_stays_until_its_proposal_succeeds() {
     let fixture = with_jobs().await;
+    cordon(&fixture, true).await;
+    (0..3).for_each(|_| fixture.ledger.fail_proposal(consensus::Error::Unknown));
+    let root = start(&fixture, ActorStatuses::default()).await;
+    let is_planned = |state: &model::State| state.jobs.iter().all(|(_, job)| job.trouble.is_some());
+    fixture.until("the cluster is planned", |fixture| fixture.ledger.read(is_planned)).await;
+    root.stop(None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tenant_repeats_a_failed_assignment() {
+    let fixture = with_jobs().await;
     (0..3).for_each(|_| fixture.ledger.fail_proposal(consensus::Error::Unknown));
     let root = start(&fixture, ActorStatuses::default()).await;
     fixture.until("four jobs are placed", |fixture| fixture.placed() == 4).await;

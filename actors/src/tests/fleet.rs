@@ -1,11 +1,7 @@
 //! Changes for many clusters.
 
 use super::*;
-use crate::{
-    context::RESIDENT_CLUSTERS_MAX,
-    route::{WakeTargets, route},
-    tenant::CLUSTER_ACTORS_MAX,
-};
+use crate::{context::RESIDENT_CLUSTERS_MAX, tenant::CLUSTER_ACTORS_MAX};
 use model::{Key, Revision};
 
 const CLUSTERS: usize = 300;
@@ -101,17 +97,54 @@ async fn new_deployment_wakes_only_the_actor_of_its_tenant() {
     let fixture = fleet().await;
     let mut watch = fixture.ledger.watch(*fixture.ledger.applied().borrow()).unwrap();
     fixture.deploy_on(Targets::Selector(shops())).await;
-    let (event, mut woken) = (watch.try_next().unwrap().unwrap(), WakeTargets::default());
-    fixture.ledger.read(|state| route(state, &event.changes, &mut woken));
-    let tenant = &woken.tenants[&name("acme")];
-    assert_eq!((tenant.own, tenant.clusters.len()), (true, 0));
+    let event = watch.try_next().unwrap().unwrap();
+    assert_eq!(fixture.woken(&event.changes), [TenantPart::Jobs(name("shop"), None)]);
 
     // The clusters have no hosts, so their jobs wait.
     let actors = fixture.actors().await;
     fixture.until("all jobs exist", |fixture| jobs(fixture) == 4 * CLUSTERS).await;
     actors.stop().await;
-    fixture.ledger.read(|state| route(state, &event.changes, &mut woken));
-    assert_eq!(woken.tenants[&name("acme")].clusters.len(), CLUSTERS);
+    assert_eq!(fixture.woken(&event.changes).len(), 1 + CLUSTERS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_of_clusters_without_an_actor_get_their_hosts_together() {
+    const SITES: usize = RESIDENT_CLUSTERS_MAX + 20;
+    let fixture = ActorFixture::new();
+    fixture.acme().await;
+    for number in 0..SITES {
+        let (tenant, host) = (name("acme"), format!("s{number}"));
+        fixture
+            .propose(Command::ApplyHost { tenant, draft: draft(&host), site: None, zone: None })
+            .await;
+        fixture.connect(&host).await;
+        let draft = Draft { labels: shops(), ..draft(&format!("c{number}")) };
+        let spec = ClusterSpec::of(BTreeSet::from([name(&host)]));
+        fixture.propose(Command::ApplyCluster { tenant: name("acme"), draft, spec }).await;
+    }
+    let actors = fixture.actors().await;
+    fixture.deploy_on(Targets::Selector(shops())).await;
+    fixture.until("all jobs are placed", |fixture| fixture.placed() == 4 * SITES).await;
+    actors.stop().await;
+    let commands = fixture.ledger.read(|state| {
+        let copies = state.jobs.iter().flat_map(|(_, job)| &job.placements);
+        BTreeSet::from_iter(copies.map(|copy| copy.assignment.0)).len()
+    });
+    assert!(commands <= RESIDENT_CLUSTERS_MAX + 3, "{commands} commands");
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_job_concerns_its_deployment_and_its_assignment_the_whole_cluster() {
+    let fixture = ActorFixture::new();
+    fixture.acme().await;
+    fixture.deploy().await;
+    let (tenant, north) = (name("acme"), name("north"));
+    let create = fixture.ledger.read(|state| planner::sync_jobs(state, &tenant)).commands.remove(0);
+    let woken = fixture.woken_by(Caller::System, create).await;
+    assert_eq!(woken, [TenantPart::Jobs(name("shop"), Some(north.clone()))]);
+    let assign =
+        fixture.ledger.read(|state| planner::place(state, &tenant, &north)).commands.remove(0);
+    assert!(fixture.woken_by(Caller::System, assign).await.contains(&TenantPart::Cluster(north)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,9 +154,7 @@ async fn host_wakes_its_cluster_when_it_returns_but_not_with_each_session() {
     let woken_by_session = async || {
         let mut watch = fixture.ledger.watch(*fixture.ledger.applied().borrow()).unwrap();
         fixture.connect("h1").await;
-        let (event, mut woken) = (watch.try_next().unwrap().unwrap(), WakeTargets::default());
-        fixture.ledger.read(|state| route(state, &event.changes, &mut woken));
-        woken.tenants.into_values().flat_map(|tenant| tenant.clusters).collect::<Vec<_>>()
+        fixture.woken(&watch.try_next().unwrap().unwrap().changes)
     };
     assert_eq!(woken_by_session().await, []);
     let lose = Command::LoseHost {
@@ -133,5 +164,5 @@ async fn host_wakes_its_cluster_when_it_returns_but_not_with_each_session() {
         lease_ms: Default::default(),
     };
     fixture.propose_as(Caller::Node(NodeId(1)), lose).await;
-    assert_eq!(woken_by_session().await, [name("north")]);
+    assert_eq!(woken_by_session().await, [TenantPart::Cluster(name("north"))]);
 }

@@ -1,7 +1,6 @@
 //! The actors that a site, a window or an operation wakes.
 
 use super::*;
-use crate::route::{TenantWakeTargets, WakeTargets, route};
 use model::{
     HostAction, ObjectKind, ObjectSpec, Operation, Site, Window, WindowScope, WindowTimes,
 };
@@ -28,14 +27,6 @@ fn window() -> Command {
         "night",
         ObjectSpec::Window(Window { place: WindowScope::Tenant, times, time_zone, freeze: false }),
     )
-}
-
-async fn woken_by(fixture: &ActorFixture, command: Command) -> TenantWakeTargets {
-    let mut watch = fixture.ledger.watch(*fixture.ledger.applied().borrow()).unwrap();
-    fixture.propose(command).await;
-    let (event, mut woken) = (watch.try_next().unwrap().unwrap(), WakeTargets::default());
-    fixture.ledger.read(|state| route(state, &event.changes, &mut woken));
-    woken.tenants.remove(&name("acme")).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -68,9 +59,9 @@ async fn site_window_and_operation_plan_only_the_clusters_of_their_hosts() {
         (object("reboot", ObjectSpec::Operation(operation)), Some("north")),
     ];
     for (command, cluster) in cases {
-        let clusters = cluster.into_iter().map(name).collect();
-        let wanted = TenantWakeTargets { own: false, rollouts: true, clusters };
-        assert_eq!(woken_by(&fixture, command).await, wanted);
+        let cluster = cluster.map(name).map(TenantPart::Cluster);
+        let wanted = Vec::from_iter([TenantPart::Rollouts].into_iter().chain(cluster));
+        assert_eq!(fixture.woken_by(Caller::Operator(name("ann")), command).await, wanted);
     }
 }
 
