@@ -225,6 +225,8 @@ fn mac(address: Ipv4Addr) -> [u8; 6] {
 fn tune() {
     for (name, value) in [
         ("net.ipv6.conf.default.disable_ipv6", "1"),
+        // With `br_netfilter`, each frame on the bridge would pass the rules of `firewall`, which are not meant for it.
+        ("net.bridge.bridge-nf-call-iptables", "0"),
         // A new namespace inherits these from the host.
         ("net.ipv4.ip_forward", "0"),
         ("net.ipv4.conf.all.arp_ignore", "0"),
