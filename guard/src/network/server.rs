@@ -31,7 +31,7 @@ use super::packet::{IcmpError, Packet};
 use super::raw::RawSockets;
 use super::session::{self, Peer};
 use super::site::{AgentFile, Site};
-use super::tcp::{self, Pipes};
+use super::tcp::{self, Buffers};
 use super::wiring::Wiring;
 use super::{CLUSTER_ADDRESSES, MEMBERS, OrderedMembers, Refusal, USE_HOST, lock, ping, udp};
 use crate::control::short_path;
@@ -65,7 +65,7 @@ pub(super) struct Network {
     pub(super) peers: Mutex<BTreeMap<Ipv4Addr, Arc<Peer>>>,
     /// The ports of this host that jobs need, from the same file as the members.
     job_ports: Mutex<BTreeSet<u16>>,
-    pub(super) pipes: Pipes,
+    pub(super) buffers: Buffers,
     /// An error without the capability `NET_RAW`, or if a security module denies them.
     pub(super) raw: io::Result<Arc<RawSockets>>,
 }
@@ -163,7 +163,7 @@ impl Network {
             turn: AtomicUsize::new(0),
             peers: Mutex::default(),
             job_ports: Mutex::default(),
-            pipes: Pipes::default(),
+            buffers: Buffers::default(),
             raw: raw.map(Arc::new),
         });
         if let Ok(raw) = &network.raw {

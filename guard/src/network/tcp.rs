@@ -1,11 +1,13 @@
 //! Relays TCP connections between the host's network and a private one.
 //!
-//! `splice` moves the data through a pipe without copying it. A connection has a pipe only while data is in it, so an
-//! idle one costs two sockets. The end of each direction is passed on by itself, and so is a reset.
+//! Small messages are copied, which takes the fewest system calls. `splice` moves bulk data through a pipe without copying
+//! it. A connection has a buffer or a pipe only while data is in it, so an idle one costs two sockets. The end of each
+//! direction is passed on by itself, and so is a reset.
 
-use std::io::{self, PipeReader, PipeWriter, Write};
+use std::io::{self, PipeReader, PipeWriter};
 use std::net::{SocketAddr, SocketAddrV4};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::pin::pin;
 use std::ptr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,12 +16,13 @@ use std::time::Duration;
 use model::Protocol;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
-use nix::sys::socket::{MsgFlags, Shutdown, recv, setsockopt, shutdown, sockopt};
+use nix::sys::socket::{MsgFlags, Shutdown, recv, send, setsockopt, shutdown, sockopt};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 
+use self::woken::when_woken;
 use super::ports::{HostPort, transparent};
 use super::server::{Network, RETRY, choose_source, inside};
 use super::session::Peer;
@@ -29,6 +32,9 @@ mod liveness;
 mod loopback;
 mod members;
 mod outwards;
+#[cfg(test)]
+mod tests;
+mod woken;
 
 pub(super) use loopback::SharedLoopback;
 pub(super) use members::serve_members;
@@ -37,6 +43,10 @@ pub(super) use outwards::relay_outwards;
 /// The size of a pipe: the most that an ordinary user may ask for.
 const PIPE_BYTES: i32 = 1 << 20;
 const SPARE_PIPES_MAX: usize = 8;
+/// After a read of this size, the next one goes through a pipe.
+const BULK_BYTES: usize = 16 << 10;
+/// The most that is copied at once. A smaller limit would split messages that arrive in one packet.
+const COPY_BYTES: usize = 64 << 10;
 /// After moving this much at once, a connection lets the others run.
 const TURN_BYTES: usize = 64 << 10;
 const CONNECT_MAX: Duration = Duration::from_secs(60);
@@ -155,14 +165,15 @@ async fn relay(
         reset_on_close(&server, true);
         let is_inward = owner.direction == Direction::Inward;
         let (inner, outer) = if is_inward { (&server, &client) } else { (&client, &server) };
-        let is_complete = exchange((&network.pipes, &owner.peer), inner, outer).await.is_ok();
+        let is_complete = exchange((&network.buffers, &owner.peer), inner, outer).await.is_ok();
         reset_on_close(&client, !is_complete);
         reset_on_close(&server, !is_complete);
     };
     let mut is_gone = owner.peer.is_gone.subscribe();
+    let gone = pin!(async { drop(is_gone.wait_for(|is_gone| *is_gone).await) });
     tokio::select! {
         () = relayed => {}
-        _ = is_gone.wait_for(|is_gone| *is_gone) => {}
+        () = when_woken(gone) => {}
     }
 }
 
@@ -173,7 +184,11 @@ fn reset_on_close(stream: &TcpStream, resets: bool) {
 }
 
 /// `inner` is connected to the container, and `outer` to its peer.
-async fn exchange(shared: (&Pipes, &Peer), inner: &TcpStream, outer: &TcpStream) -> io::Result<()> {
+async fn exchange(
+    shared: (&Buffers, &Peer),
+    inner: &TcpStream,
+    outer: &TcpStream,
+) -> io::Result<()> {
     for stream in [inner, outer] {
         // The sender has chosen its packets, and a second delay would add to its own.
         stream.set_nodelay(true)?;
@@ -186,31 +201,34 @@ async fn exchange(shared: (&Pipes, &Peer), inner: &TcpStream, outer: &TcpStream)
         tokio::try_join!(outwards, pump(shared, (outer, inner), &is_broken, None)).map(drop)
     };
     // A socket that has sent its end is no longer read, so its failure would go unnoticed.
-    let failed = async {
+    let failed = pin!(async {
         tokio::select! {
             _ = inner.ready(Interest::ERROR) => {}
             _ = outer.ready(Interest::ERROR) => {}
             () = liveness::watch(shared.1, (inner, outer), &has_sent) => {}
         }
         sleep(LAST_WORDS).await;
-    };
+    });
     tokio::select! {
         ended = both => ended,
-        () = failed => Err(io::ErrorKind::ConnectionReset.into()),
+        () = when_woken(failed) => Err(io::ErrorKind::ConnectionReset.into()),
     }
 }
 
 /// Moves the data of one direction, and then its end.
 async fn pump(
-    (pipes, peer): (&Pipes, &Peer),
+    (buffers, peer): (&Buffers, &Peer),
     (from, to): (&TcpStream, &TcpStream),
     is_broken: &AtomicBool,
     has_sent: Option<&Notify>,
 ) -> io::Result<()> {
-    while let Some((pipe, bytes)) = from.async_io(Interest::READABLE, || pipes.fill(from)).await? {
+    let mut is_bulk = false;
+    while let (data, bytes @ 1..) =
+        from.async_io(Interest::READABLE, || buffers.fill(from, is_bulk)).await?
+    {
         let mut left = bytes;
         while left > 0 {
-            match to.async_io(Interest::WRITABLE, || splice(&pipe.reader, to, left)).await {
+            match to.async_io(Interest::WRITABLE, || data.send_last(left, to)).await {
                 Ok(moved) => left -= moved,
                 Err(error) => {
                     // The other direction may still have an answer that explains the reset.
@@ -222,7 +240,10 @@ async fn pump(
             peer.has_moved.store(true, Ordering::Relaxed);
             has_sent.inspect(|sent| sent.notify_one());
         }
-        pipes.give_back(pipe);
+        if let Data::Piped(pipe) = data {
+            buffers.give_back(pipe);
+        }
+        is_bulk = bytes >= BULK_BYTES;
         if bytes >= TURN_BYTES {
             tokio::task::yield_now().await;
         }
@@ -242,30 +263,49 @@ struct Pipe {
     writer: PipeWriter,
 }
 
-/// Empty pipes that connections share.
-#[derive(Default)]
-pub(super) struct Pipes(Mutex<Vec<Pipe>>);
+/// Data on its way from one socket to the other.
+enum Data {
+    Copied(Vec<u8>),
+    Piped(Pipe),
+}
 
-impl Pipes {
-    /// A pipe with the data that a socket has, and their size; `None` at the end of its data.
-    fn fill(&self, from: &TcpStream) -> io::Result<Option<(Pipe, usize)>> {
-        let spare = storage::lock(&self.0).pop();
-        let mut pipe = spare.map_or_else(Self::create, Ok)?;
-        let filled = match splice(from, &pipe.writer, PIPE_BYTES as usize) {
-            Ok(bytes @ 1..) => Ok(bytes),
-            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
-            // `splice` stops before a byte of urgent data as if nothing followed. `recv` passes it.
-            _ => {
-                let mut buffer = [0; 2 << 10];
-                let read = recv(from.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT);
-                read.map_err(io::Error::from).and_then(|bytes| pipe.writer.write(&buffer[..bytes]))
+impl Data {
+    /// Sends some of the bytes that are left. Returns their number.
+    fn send_last(&self, left: usize, to: &TcpStream) -> io::Result<usize> {
+        match self {
+            Self::Copied(all) => {
+                Ok(send(to.as_raw_fd(), &all[all.len() - left..], MsgFlags::MSG_DONTWAIT)?)
             }
-        };
-        if let Ok(bytes @ 1..) = filled {
-            return Ok(Some((pipe, bytes)));
+            Self::Piped(pipe) => splice(&pipe.reader, to, left),
         }
-        self.give_back(pipe);
-        filled.map(|_| None)
+    }
+}
+
+/// The empty pipes and the buffer for reads, which all connections share.
+#[derive(Default)]
+pub(super) struct Buffers {
+    pipes: Mutex<Vec<Pipe>>,
+    read: Mutex<Vec<u8>>,
+}
+
+impl Buffers {
+    /// The data that a socket has, and their size, which is 0 at its end.
+    fn fill(&self, from: &TcpStream, is_bulk: bool) -> io::Result<(Data, usize)> {
+        if is_bulk {
+            let spare = storage::lock(&self.pipes).pop();
+            let pipe = spare.map_or_else(Self::create, Ok)?;
+            match splice(from, &pipe.writer, PIPE_BYTES as usize) {
+                Ok(bytes @ 1..) => return Ok((Data::Piped(pipe), bytes)),
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+                // `splice` stops before a byte of urgent data as if nothing followed. `recv` passes it.
+                _ => self.give_back(pipe),
+            }
+        }
+        let mut buffer = storage::lock(&self.read);
+        buffer.resize(COPY_BYTES, 0);
+        // This too stops before urgent data, so a short read does not show that the socket is empty.
+        let bytes = recv(from.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT)?;
+        Ok((Data::Copied(buffer[..bytes].to_vec()), bytes))
     }
 
     fn create() -> io::Result<Pipe> {
@@ -276,7 +316,7 @@ impl Pipes {
     }
 
     fn give_back(&self, pipe: Pipe) {
-        let mut spare = storage::lock(&self.0);
+        let mut spare = storage::lock(&self.pipes);
         if spare.len() < SPARE_PIPES_MAX {
             spare.push(pipe);
         }
