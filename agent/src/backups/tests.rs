@@ -401,3 +401,20 @@ async fn samples_are_limited_and_no_backup_builds_on_the_damage_that_they_find()
     site.pass_minutes(60).await;
     assert!(site.report.damage.clone().0.unwrap().detail.contains("vanished"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn record_waits_for_the_check_and_the_list_which_run_together() {
+    let mut site = backed_up(BackupOrder { format: 2.into(), retention: None, ..hourly() }).await;
+    site.world().minutes.extend([("check", 20), ("list", 20)]);
+    site.write_and_pass_an_hour("rows 2").await;
+    assert_eq!((site.count("save"), site.count("close")), (2, 1));
+    site.pass_minutes(20).await;
+    assert_eq!(site.stored(), ["rows 1", "rows 2"]);
+
+    site.world().minutes.clear();
+    for call in ["check", "list"] {
+        site.world().failures = [(call, BackupCause::Unreachable)].into();
+        site.write_and_pass_an_hour("rows 3").await;
+        assert_eq!((site.count("close"), site.cause()), (2, Some(BackupCause::Unreachable)));
+    }
+}

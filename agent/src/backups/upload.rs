@@ -1,5 +1,6 @@
 //! Uploads a set, and closes it only after a check has shown that the repository has all its data.
 
+use futures::future::join;
 use model::{BackupCause, BackupOrder, PlantedBug};
 
 use super::health::RepositoryHealth;
@@ -72,6 +73,7 @@ impl BackupHost {
             upload.health.is_suspect = false;
         }
         let (mut id, mut added_bytes) = (String::new(), 0);
+        let (last, mut has_last) = (upload.last.clone(), false);
         for is_last in [false, true] {
             if damage.needs_repair || !upload.health.corrupt.is_empty() {
                 upload.health.corrupt = repositories.repair(access, &upload.health.corrupt).await?;
@@ -85,7 +87,10 @@ impl BackupHost {
                 }
                 Err(error) => return Err(error),
             }
-            damage = self.check(access, Depth::Structure, upload).await?;
+            // Both only read, and most of their time goes into deriving the key.
+            let check = self.check(access, Depth::Structure, upload);
+            let (checked, listed) = join(check, self.has_set(access, last.as_deref())).await;
+            (damage, has_last) = (checked?, listed == Ok(true));
             // The lost data may be that of this set, and a second save stores all that the index lacks.
             if is_last || damage == Damage::default() {
                 break;
@@ -110,8 +115,9 @@ impl BackupHost {
                 format!("{detail}, and the host cannot repair that, so it makes no backup");
             return Err(BackupError::new(BackupCause::Damaged, message));
         }
-        if let Some(last) = &upload.last
-            && repositories.list(access).await?.iter().all(|set| set.id != *last)
+        // A check that finds damage removes the cache, which may have spoilt the list beside it.
+        if let Some(last) = last.as_deref().filter(|_| !has_last)
+            && !self.has_set(access, Some(last)).await?
         {
             upload.damage = Some(format!("the backup {last} has vanished from the repository"));
         }
@@ -120,6 +126,15 @@ impl BackupHost {
         };
         upload.damage = upload.damage.take().or_else(|| was_repaired.then(mended));
         Ok(Uploaded { id, added_bytes })
+    }
+
+    async fn has_set(
+        &self,
+        access: &RepositoryAccess,
+        id: Option<&str>,
+    ) -> Result<bool, BackupError> {
+        let Some(id) = id else { return Ok(false) };
+        Ok(self.parts.repositories.list(access).await?.iter().any(|set| set.id == id))
     }
 
     async fn check(

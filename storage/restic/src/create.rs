@@ -61,7 +61,7 @@ impl Repository {
         let (mut looks, mut not_created) = (4, None);
         if error.kind == Kind::Missing {
             self.check_disk().await?;
-            if must_exist || fs::try_exists(self.use_note()).await? {
+            if must_exist {
                 return Err(Kind::Missing.because(VANISHED));
             }
             let (init, started) = (Call::of(&["init"]), Instant::now());
@@ -145,8 +145,26 @@ impl Repository {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::settings;
+    use crate::{NewFiles, tests::settings};
     use std::process::Stdio;
+
+    #[tokio::test]
+    async fn backup_beside_the_opening_outlasts_an_interrupted_creation() {
+        if !prerequisites::require_programs(&["restic"]) {
+            return;
+        }
+        let root = tempfile::tempdir().unwrap();
+        let (folder, site) = (root.path(), root.path().join("site"));
+        let repository = Repository::new(settings(folder, site.to_str().unwrap(), "one")).unwrap();
+        let first = repository.first_password();
+        repository.run(Call { password: Some(&first), ..Call::of(&["init"]) }).await.unwrap();
+        fs::write(folder.join("data"), "rows").await.unwrap();
+        let names = ["data".to_owned()];
+        let files = NewFiles { folder, names: &names, tags: &[], in_place: &[], must_exist: true };
+        let saved = Box::pin(repository.save_files(files)).await.unwrap();
+        let sets = repository.list().await.unwrap();
+        assert_eq!(Vec::from_iter(sets.into_iter().map(|set| set.id)), [saved.id]);
+    }
 
     #[tokio::test]
     async fn lock_of_an_interrupted_creation_is_removed() {

@@ -147,13 +147,25 @@ impl Repository {
             found.map_err(|error| Kind::Failed.because(format!("{name}: {error}")))?;
         }
         self.trim_work_folder().await;
-        Box::pin(self.open_or_create(files.must_exist)).await?;
         let tags = [&[DATA_TAG.to_owned()], files.tags].concat().join(",");
         let mut source = vec!["--tag", &tags, "--"];
         source.extend(files.names.iter().map(String::as_str));
         let call =
             Call { folder: Some(files.folder), in_place: files.in_place, ..Call::of(&source) };
-        let data = self.backup(call).await?;
+        let is_used = files.must_exist || fs::try_exists(self.use_note()).await?;
+        // Each run spends half a second on the key, so a repository in use is opened beside the backup. The opening
+        // gives up on a silent server much sooner, and explains a missing repository, so its error comes first.
+        let beside =
+            async { Ok::<_, Error>(if is_used { Some(self.backup(call).await) } else { None }) };
+        let ((), early) =
+            tokio::try_join!(Box::pin(self.open_or_create(is_used)), Box::pin(beside))?;
+        let data = match early {
+            // The opening may have finished an interrupted creation.
+            None | Some(Err(Error { kind: Kind::WrongPassword, .. })) => {
+                Box::pin(self.backup(call)).await?
+            }
+            Some(result) => result?,
+        };
         let id: String = data.snapshot_id.chars().take(ID_DIGITS).collect();
         check_id(&id)?;
         Ok(Saved { id, bytes_added: data.data_added_packed.unwrap_or(data.data_added) })
@@ -176,7 +188,8 @@ impl Repository {
         // Before 0.17, errors in JSON lack their cause, so a vanished file looks like an unreadable one.
         let has_json = source.in_place.is_empty() || self.is_modern().await?;
         let form = if has_json { "--json" } else { "--json=false" };
-        // With `--force`, restic reads every file, instead of trusting its size and time.
+        // With `--force`, restic reads every file, instead of trusting its size and times. A parent would save little,
+        // because the files of a copy have new inodes, and the times of a live volume miss writes through `mmap`.
         let arguments = ["backup", form, "--force", "--host", &self.settings.writer];
         let arguments = [&arguments, source.arguments].concat();
         let call = Call { arguments: &arguments, silence: TRANSFER_SILENCE, ..source };
