@@ -77,5 +77,5 @@ pub use state::state_store::JournalRow;
 pub use transport::{
     CallTarget, Method, ServiceError, TrafficClass, Transport, TransportError,
     grpc::GrpcTransport,
-    grpc_server::{PeerHandler, PeerServer},
+    grpc_server::{PeerHandler, PeerPayloads, PeerServer},
 };

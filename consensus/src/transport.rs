@@ -9,6 +9,7 @@ pub(crate) mod grpc;
 pub(crate) mod grpc_server;
 pub(crate) mod messages;
 pub(crate) mod removal_detector;
+mod streams;
 
 use crate::Peer;
 use bytes::Bytes;

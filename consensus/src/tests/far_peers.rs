@@ -1,27 +1,30 @@
-//! The real transport between distant sites, where connecting takes longer than a heartbeat's
-//! timeout.
+//! The real transport: its streams, and distant sites, where connecting takes longer than a heartbeat's timeout.
 
 use crate::{
-    CallTarget, GrpcTransport, Method, Peer, TrafficClass, Transport as _, TransportError,
+    CallTarget, GrpcTransport, Method, Peer, PeerHandler, PeerPayloads, PeerServer, ServiceError,
+    TrafficClass, Transport as _, TransportError,
 };
 use api::{
     BoxFuture, Network,
     network::{GrpcConfig, Incoming, server},
-    v1::{
-        PeerPayload,
-        forward_server::{Forward, ForwardServer},
-    },
 };
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use model::NodeId;
-use std::{io, time::Duration};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tokio::{
     io::DuplexStream,
     sync::mpsc,
     time::{Instant, sleep},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 /// Approximate default timeout of a heartbeat.
 const CALL: Duration = Duration::from_millis(37);
@@ -52,16 +55,45 @@ impl Network for FarFabric {
 }
 
 /// Answers `Propose` at once and `Linearize` never.
-struct HalfServer;
+#[derive(Clone, Default)]
+struct HalfServer {
+    streams: Arc<AtomicUsize>,
+    handled: Arc<AtomicUsize>,
+    /// It ends each stream when the second request arrives.
+    is_stopping: bool,
+}
 
-#[tonic::async_trait]
-impl Forward for HalfServer {
-    async fn propose(&self, asked: Request<PeerPayload>) -> Result<Response<PeerPayload>, Status> {
-        Ok(Response::new(asked.into_inner()))
+impl PeerHandler for HalfServer {
+    fn authorize<T>(&self, request: Request<T>) -> Result<T, Status> {
+        Ok(request.into_inner())
     }
 
-    async fn linearize(&self, _: Request<PeerPayload>) -> Result<Response<PeerPayload>, Status> {
-        std::future::pending().await
+    fn authorize_each(&self, request: Request<PeerPayloads>) -> Result<PeerPayloads, Status> {
+        self.streams.fetch_add(1, Relaxed);
+        let (mut is_first, is_stopping) = (true, self.is_stopping);
+        let goes_on =
+            move |_: &_| std::future::ready(std::mem::take(&mut is_first) || !is_stopping);
+        Ok(Box::pin(request.into_inner().take_while(goes_on)))
+    }
+
+    fn handle(&self, method: Method, body: Bytes) -> BoxFuture<'_, Result<Bytes, ServiceError>> {
+        self.handled.fetch_add(1, Relaxed);
+        Box::pin(async move {
+            if method == Method::Linearize { std::future::pending().await } else { Ok(body) }
+        })
+    }
+}
+
+impl HalfServer {
+    fn serve(&self, dialled: mpsc::Receiver<DuplexStream>) {
+        let incoming = stream::unfold(dialled, |mut dialled| async {
+            let io = dialled.recv().await?;
+            Some((io::Result::Ok(api::network::CallerConnection::new(io, ())), dialled))
+        });
+        let (_, forward) = PeerServer::services(self.clone());
+        tokio::spawn(
+            server(GrpcConfig::default()).add_service(forward).serve_with_incoming(incoming),
+        );
     }
 }
 
@@ -87,17 +119,7 @@ impl FarClient {
 #[tokio::test(start_paused = true)]
 async fn later_calls_use_a_connection_slower_than_one_call() {
     let (client, dialled) = FarClient::open(CALL * 3);
-    let incoming = stream::unfold(dialled, |mut dialled| async {
-        dialled
-            .recv()
-            .await
-            .map(|io| (io::Result::Ok(api::network::CallerConnection::new(io, ())), dialled))
-    });
-    tokio::spawn(
-        server(GrpcConfig::default())
-            .add_service(ForwardServer::new(HalfServer))
-            .serve_with_incoming(incoming),
-    );
+    HalfServer::default().serve(dialled);
     let mut tries = 1;
     while let Err(error) = client.call(Method::Propose).await {
         assert!(matches!(error, TransportError::Lost { .. }), "{error}");
@@ -121,4 +143,33 @@ async fn silent_connection_is_dropped() {
         }
     }
     assert!(began.elapsed() > CALL * 3, "one late answer costs a connection");
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_share_a_stream_once_the_peer_has_said_that_it_keeps_them() {
+    let ((client, dialled), peer) = (FarClient::open(Duration::ZERO), HalfServer::default());
+    peer.serve(dialled);
+    for number in 0..10 {
+        let (body, deadline) = (Bytes::from(vec![number]), Instant::now() + CALL);
+        let answer = client.transport.call(&client.target, Method::Propose, body.clone(), deadline);
+        assert_eq!(answer.await, Ok(body));
+    }
+    assert_eq!(peer.streams.load(Relaxed), 2);
+    // A call without an answer takes its stream along, and holds up no other.
+    assert!(matches!(client.call(Method::Linearize).await, Err(TransportError::Lost { .. })));
+    client.call(Method::Propose).await.unwrap();
+    assert_eq!(peer.streams.load(Relaxed), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_that_crosses_the_end_of_its_stream_is_known_to_have_no_effect() {
+    let (client, dialled) = FarClient::open(Duration::ZERO);
+    let peer = HalfServer { is_stopping: true, ..HalfServer::default() };
+    peer.serve(dialled);
+    for _ in 0..2 {
+        client.call(Method::Propose).await.unwrap();
+    }
+    assert!(matches!(client.call(Method::Propose).await, Err(TransportError::Refused { .. })));
+    assert_eq!(peer.handled.load(Relaxed), 2);
+    client.call(Method::Propose).await.unwrap();
 }

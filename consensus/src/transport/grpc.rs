@@ -12,7 +12,7 @@
 //! - Only errors that surely found no connection count as unreachable. After any other error the
 //!   request may have arrived.
 
-use super::{CallTarget, Method, Transport, TransportError};
+use super::{CallTarget, Method, Transport, TransportError, streams::Streams};
 use api::{
     Network,
     limits::PEER_BYTES_MAX,
@@ -63,6 +63,7 @@ struct Connection {
     channel: Channel,
     places: Arc<Semaphore>,
     silence: Arc<Silence>,
+    streams: Arc<Streams>,
 }
 
 /// The start of the first unanswered call since the last answer, if there is one.
@@ -158,7 +159,8 @@ impl GrpcTransport {
             let number = self.connections.opened.fetch_add(1, Ordering::Relaxed);
             let (since, channel) = (Instant::now(), (self.open)(target)?);
             let places = Arc::new(Semaphore::new(self.calls_max));
-            let connection = Connection { number, since, channel, places, silence: Arc::default() };
+            let (silence, streams) = Default::default();
+            let connection = Connection { number, since, channel, places, silence, streams };
             // Drop connections to an old address of this peer.
             by_target.retain(|known, _| known.id != target.id || known.peer == target.peer);
             by_target.insert(target.clone(), connection.clone());
@@ -180,7 +182,7 @@ impl Transport for GrpcTransport {
         let (connections, silence_max) = (self.connections.clone(), self.silence_max);
         Box::pin(async move {
             let unreachable = |reason| TransportError::Unreachable { to: id, reason };
-            let Connection { number, channel, places, silence, .. } =
+            let Connection { number, channel, places, silence, streams, .. } =
                 connection.map_err(|bad| unreachable(bad.to_string()))?;
             let waits = places.available_permits() == 0;
             let Ok(Ok(_place)) = timeout_at(deadline, places.acquire()).await else {
@@ -190,7 +192,8 @@ impl Transport for GrpcTransport {
                 return Err(unreachable("the connection was closed".to_owned()));
             }
             silence.asked();
-            let Ok(answer) = timeout_at(deadline, send(channel, method, body)).await else {
+            let Ok(answer) = timeout_at(deadline, send((channel, &streams), method, body)).await
+            else {
                 if silence.lasts() >= silence_max {
                     connections.drop_number(&target, number);
                 }
@@ -200,7 +203,7 @@ impl Transport for GrpcTransport {
                 });
             };
             silence.answered();
-            answer.map(|response| response.into_inner().payload).map_err(|status| {
+            answer.map(|answer| answer.payload).map_err(|status| {
                 let error = error_of(&target, &status);
                 let answered = matches!(
                     error,
@@ -216,10 +219,10 @@ impl Transport for GrpcTransport {
 }
 
 async fn send(
-    channel: Channel,
+    (channel, streams): (Channel, &Streams),
     method: Method,
     body: Bytes,
-) -> Result<Response<PeerPayload>, Status> {
+) -> Result<PeerPayload, Status> {
     let raft = |channel| {
         RaftClient::new(channel)
             .max_decoding_message_size(PEER_BYTES_MAX)
@@ -230,21 +233,29 @@ async fn send(
             .max_decoding_message_size(PEER_BYTES_MAX)
             .max_encoding_message_size(PEER_BYTES_MAX)
     };
-    match method {
-        Method::Append => raft(channel).append(PeerPayload { payload: body }).await,
-        Method::Vote => raft(channel).vote(PeerPayload { payload: body }).await,
-        Method::PreVote => raft(channel).pre_vote(PeerPayload { payload: body }).await,
+    let open = move |channel, sent| async move {
+        match method {
+            Method::Propose => forward(channel).propose(sent).await,
+            Method::Linearize => forward(channel).linearize(sent).await,
+            _ => raft(channel).append(sent).await,
+        }
+    };
+    let answer = match method {
+        Method::Append | Method::Propose | Method::Linearize => {
+            return streams.call((method, body), move |sent| open(channel, sent)).await;
+        }
+        Method::Vote => Box::pin(raft(channel).vote(PeerPayload { payload: body })).await,
+        Method::PreVote => Box::pin(raft(channel).pre_vote(PeerPayload { payload: body })).await,
         Method::TransferLeader => {
-            raft(channel).transfer_leader(PeerPayload { payload: body }).await
+            Box::pin(raft(channel).transfer_leader(PeerPayload { payload: body })).await
         }
         // Each chunk is a call of its own, with its own deadline.
         Method::Snapshot => {
             let part = SnapshotPart { data: body, last: true };
-            raft(channel).snapshot(futures::stream::once(async move { part })).await
+            Box::pin(raft(channel).snapshot(futures::stream::iter([part]))).await
         }
-        Method::Propose => forward(channel).propose(PeerPayload { payload: body }).await,
-        Method::Linearize => forward(channel).linearize(PeerPayload { payload: body }).await,
-    }
+    };
+    answer.map(Response::into_inner)
 }
 
 /// The code of a peer that did not carry out a call.

@@ -3,8 +3,9 @@
 //! They only unpack requests. A [`PeerHandler`] authorizes the caller and carries out the call, so
 //! a node, a simulation and a test can all use these services.
 
-use super::{Method, ServiceError, grpc::REFUSED};
+use super::{Method, ServiceError, grpc::REFUSED, streams::KEEPS_STREAMS};
 use api::{
+    BoxStream,
     limits::PEER_BYTES_MAX,
     v1::{
         PeerPayload, SnapshotPart,
@@ -13,9 +14,12 @@ use api::{
     },
 };
 use bytes::{Bytes, BytesMut};
-use futures::future::BoxFuture;
+use futures::{TryStreamExt as _, future::BoxFuture};
 use std::sync::Arc;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming, metadata::MetadataValue};
+
+/// The requests or answers of one stream.
+pub type PeerPayloads = BoxStream<'static, Result<PeerPayload, Status>>;
 
 /// Authorizes and answers calls that arrive by gRPC.
 pub trait PeerHandler: Send + Sync + 'static {
@@ -24,6 +28,14 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// # Errors
     /// The status for a caller that is none.
     fn authorize<T>(&self, request: Request<T>) -> Result<T, Status>;
+
+    /// The same for each request of a stream, which it may also end between two requests.
+    ///
+    /// # Errors
+    /// The status for a caller that is no control node.
+    fn authorize_each(&self, request: Request<PeerPayloads>) -> Result<PeerPayloads, Status> {
+        self.authorize(request)
+    }
 
     /// Carries out one call.
     fn handle(&self, method: Method, body: Bytes) -> BoxFuture<'_, Result<Bytes, ServiceError>>;
@@ -39,6 +51,7 @@ impl<H> Clone for PeerServer<H> {
 }
 
 type Answer = Result<Response<PeerPayload>, Status>;
+type Answers = Result<Response<PeerPayloads>, Status>;
 
 impl<H: PeerHandler> PeerServer<H> {
     /// Both services, with the size limits of messages between control nodes.
@@ -55,12 +68,24 @@ impl<H: PeerHandler> PeerServer<H> {
 
     async fn answer(&self, method: Method, request: Request<PeerPayload>) -> Answer {
         let body = self.0.authorize(request)?.payload;
-        self.handle(method, body).await
+        self.handle(method, body).await.map(Response::new)
     }
 
-    async fn handle(&self, method: Method, body: Bytes) -> Answer {
+    fn answer_each(&self, method: Method, request: Request<Streaming<PeerPayload>>) -> Answers {
+        let requests = self.0.authorize_each(request.map(|all| Box::pin(all) as PeerPayloads))?;
+        let server = self.clone();
+        let answers = requests.and_then(move |request| {
+            let server = server.clone();
+            async move { server.handle(method, request.payload).await }
+        });
+        let mut response = Response::new(Box::pin(answers) as PeerPayloads);
+        response.metadata_mut().insert(KEEPS_STREAMS, MetadataValue::from_static("1"));
+        Ok(response)
+    }
+
+    async fn handle(&self, method: Method, body: Bytes) -> Result<PeerPayload, Status> {
         match self.0.handle(method, body).await {
-            Ok(payload) => Ok(Response::new(PeerPayload { payload })),
+            Ok(payload) => Ok(PeerPayload { payload }),
             Err(error) => Err(Status::new(REFUSED, error.to_string())),
         }
     }
@@ -68,8 +93,10 @@ impl<H: PeerHandler> PeerServer<H> {
 
 #[tonic::async_trait]
 impl<H: PeerHandler> Raft for PeerServer<H> {
-    async fn append(&self, request: Request<PeerPayload>) -> Answer {
-        self.answer(Method::Append, request).await
+    type AppendStream = PeerPayloads;
+
+    async fn append(&self, request: Request<Streaming<PeerPayload>>) -> Answers {
+        self.answer_each(Method::Append, request)
     }
 
     async fn vote(&self, request: Request<PeerPayload>) -> Answer {
@@ -94,7 +121,7 @@ impl<H: PeerHandler> Raft for PeerServer<H> {
                 break;
             }
         }
-        self.handle(Method::Snapshot, body.freeze()).await
+        self.handle(Method::Snapshot, body.freeze()).await.map(Response::new)
     }
 
     async fn transfer_leader(&self, request: Request<PeerPayload>) -> Answer {
@@ -104,11 +131,15 @@ impl<H: PeerHandler> Raft for PeerServer<H> {
 
 #[tonic::async_trait]
 impl<H: PeerHandler> Forward for PeerServer<H> {
-    async fn propose(&self, request: Request<PeerPayload>) -> Answer {
-        self.answer(Method::Propose, request).await
+    type ProposeStream = PeerPayloads;
+
+    async fn propose(&self, request: Request<Streaming<PeerPayload>>) -> Answers {
+        self.answer_each(Method::Propose, request)
     }
 
-    async fn linearize(&self, request: Request<PeerPayload>) -> Answer {
-        self.answer(Method::Linearize, request).await
+    type LinearizeStream = PeerPayloads;
+
+    async fn linearize(&self, request: Request<Streaming<PeerPayload>>) -> Answers {
+        self.answer_each(Method::Linearize, request)
     }
 }

@@ -480,7 +480,9 @@ async fn peers(path: &str, channel: Channel) -> Result<(), Status> {
     let (tenant, digest) = ("acme".to_owned(), digest(1).to_string());
     let image = v1::PeerArtifactRequest { tenant, digest, size_bytes: 1, ..Default::default() };
     match path {
-        "/muster.v1.Raft/Append" => ask!(channel, raft_client::RaftClient.append(nothing)),
+        "/muster.v1.Raft/Append" => {
+            ask!(channel, raft_client::RaftClient.append(tokio_stream::once(nothing)))
+        }
         "/muster.v1.Raft/Vote" => ask!(channel, raft_client::RaftClient.vote(nothing)),
         "/muster.v1.Raft/PreVote" => ask!(channel, raft_client::RaftClient.pre_vote(nothing)),
         "/muster.v1.Raft/TransferLeader" => {
@@ -491,10 +493,10 @@ async fn peers(path: &str, channel: Channel) -> Result<(), Status> {
             ask!(channel, raft_client::RaftClient.snapshot(tokio_stream::once(part)))
         }
         "/muster.v1.Forward/Propose" => {
-            ask!(channel, forward_client::ForwardClient.propose(nothing))
+            ask!(channel, forward_client::ForwardClient.propose(tokio_stream::once(nothing)))
         }
         "/muster.v1.Forward/Linearize" => {
-            ask!(channel, forward_client::ForwardClient.linearize(nothing))
+            ask!(channel, forward_client::ForwardClient.linearize(tokio_stream::once(nothing)))
         }
         "/muster.v1.Join/Join" => {
             let asked = v1::JoinRequest { node_id: 2, ..Default::default() };
