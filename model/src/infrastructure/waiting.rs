@@ -168,7 +168,7 @@ impl Host {
 
 impl State {
     /// The number of a tenant's hosts that wait for approval.
-    pub fn waiting_hosts(&self, tenant: &Name) -> usize {
+    pub fn hosts_awaiting_approval(&self, tenant: &Name) -> usize {
         self.hosts_with(tenant, "waiting").len()
     }
 

@@ -55,7 +55,7 @@ impl Enrol {
                 host
             }
             JoinDecision::Unknown(name, mut annotations) => {
-                if rules.approval && state.waiting_hosts(tenant) >= PENDING_MAX {
+                if rules.approval && state.hosts_awaiting_approval(tenant) >= PENDING_MAX {
                     return Err(waiting(
                         &format!("{PENDING_MAX} other hosts wait for approval"),
                         "approve or delete some, or revoke their token",
