@@ -125,8 +125,12 @@ impl VolumeStore {
         let mut lost = None;
         self.change_uids(tenant, |uids| {
             let Some(existing) = self.known_claims() else { return };
-            self.note_present(tenant, uids, &existing);
-            lost = Some(self.lost_among(tenant, uids, &existing));
+            let present = self.note_present(tenant, uids, &existing);
+            let lost = lost.insert(self.lost_among(tenant, uids, &existing));
+            // The successor of a released claim, as after a scale-down, must not count as a loss.
+            for (name, uid) in uids.iter_mut().filter(|(name, _)| !present.contains_key(*name)) {
+                uid.take_if(|_| lost.iter().all(|key| key.to_string() != *name));
+            }
         })?;
         Ok(lost)
     }

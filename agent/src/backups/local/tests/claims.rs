@@ -152,6 +152,21 @@ fn claim_is_lost_only_if_nobody_has_deleted_or_released_it() {
     assert_eq!(site.scan(), Scan { claims: Some(BTreeMap::new()), ..Scan::default() });
 }
 
+#[test]
+fn successor_of_a_released_claim_is_no_loss_without_a_scan() {
+    for is_released in [true, false] {
+        let (site, claim) = (Site::with_rows("good"), key(CLAIM));
+        let is_lost = || !site.local.store.check_claims(&claim.tenant).unwrap().unwrap().is_empty();
+        assert!(!is_lost());
+        site.claims.cluster().claims.clear();
+        site.claims.cluster().released.extend(is_released.then(|| claim.clone()));
+        assert_eq!(is_lost(), !is_released);
+        site.claims.cluster().released.clear();
+        site.claims.create(&claim, FakeClaims::DEFINITION).unwrap();
+        assert_eq!(is_lost(), !is_released);
+    }
+}
+
 #[tokio::test]
 async fn deleted_claim_stays_missing_until_it_is_restored() {
     let (site, job) = (Site::with_rows("good"), job_of(&key(CLAIM)).unwrap());
