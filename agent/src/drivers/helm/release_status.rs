@@ -58,6 +58,8 @@ struct Finding {
     /// Whether conditions of custom resources may change soon.
     is_restless: bool,
     has_logged: bool,
+    /// See [`HelmDriver::follow_claims_of`].
+    claim_users: Vec<String>,
 }
 
 /// The last comparison of a release with its chart.
@@ -178,7 +180,7 @@ impl HelmDriver {
         let is_restless = unready.is_some() || !custom.is_empty() && age_ms < YOUNG_MS;
         let problem = self.problem(job, &release, &all, &mut notes).await.or(unready);
         let pods = all.pods_below(all.of(&release).chain(&custom));
-        self.follow_claims_of(&pods);
+        let claim_users = self.follow_claims_of(&pods, last.map(|last| &last.claim_users));
         let (problem, image_flaw) = notes.images.judge((spec, &release), (&pods, &all), problem);
         let problem = problem.map(|text| one_line(&self.kubernetes.hidden.remove(&text)));
         let mut crash = None;
@@ -225,6 +227,7 @@ impl HelmDriver {
             ready_since,
             is_restless,
             has_logged,
+            claim_users,
         };
         known.findings.insert(job.clone(), finding.clone());
         Ok(finding)

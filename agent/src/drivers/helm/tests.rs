@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use serde_json::{Value, json};
 
 mod applying;
+mod claim_users;
 mod images;
 mod pod_logs;
 mod updates;

@@ -73,7 +73,7 @@ pub(in crate::drivers::helm) struct ClusterClaims {
     pub(super) memory: watch::Sender<Memory>,
     pub(super) surveying: Mutex<()>,
     /// Makes [`Self::follow`] ask at once.
-    pub(super) wake: Arc<Notify>,
+    pub(in crate::drivers::helm) wake: Arc<Notify>,
     /// A pause excludes the start and the end of its jobs.
     pub(super) turns: std::sync::Mutex<BTreeMap<JobId, Arc<Mutex<()>>>>,
     pub(super) this: Weak<Self>,

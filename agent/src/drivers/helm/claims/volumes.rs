@@ -101,13 +101,20 @@ impl HelmDriver {
         claims.survey(None).await.map(drop)
     }
 
-    /// Has the claims listed anew if these pods mount any, because a StatefulSet creates a missing one with its pod.
-    pub(in crate::drivers::helm) fn follow_claims_of(&self, pods: &[&Value]) {
-        if let Some((_, claims)) = &self.volumes
-            && pods.iter().any(|pod| mounted(pod).next().is_some())
-        {
+    /// Returns the versions of the pods that mount claims. If they differ from those before, the claims are listed anew,
+    /// because a StatefulSet creates a missing one with its pod.
+    pub(in crate::drivers::helm) fn follow_claims_of(
+        &self,
+        pods: &[&Value],
+        before: Option<&Vec<String>>,
+    ) -> Vec<String> {
+        let users = pods.iter().filter(|pod| mounted(pod).next().is_some());
+        let now =
+            Vec::from_iter(users.map(|pod| text(pod, "/metadata/resourceVersion").to_owned()));
+        if let Some((_, claims)) = self.volumes.as_ref().filter(|_| before != Some(&now)) {
             claims.wake.notify_one();
         }
+        now
     }
 
     /// Whether the pods of a job are paused for a backup, or not yet ready after that.
