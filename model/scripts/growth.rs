@@ -248,3 +248,26 @@ fn a_look_at_a_busy_wave_does_not_read_all_clusters() {
     let [small, large] = [10, 100].map(reads_of);
     assert!((0..2).all(|at| large[at] <= small[at] + SLACK), "{small:?}, then {large:?}");
 }
+
+#[test]
+fn a_look_at_the_repair_of_a_crashing_fleet_is_linear() {
+    let reads_of = |clusters: usize| {
+        let (mut world, shop) = (fleet::build(clusters), crate::parse::name("shop").unwrap());
+        let update = "deploy acme/shop shop 2 select=fleet:all waves=1 ignore-windows";
+        for line in [update, "work", "advance-rollout acme/shop"] {
+            fleet::run(&mut world, line).unwrap();
+        }
+        // The jobs of the second wave still have the earlier version.
+        for (number, restarts) in (1..clusters).flat_map(|at| (0..5).map(move |n| (at, n))) {
+            let report = format!("report acme/h{number:04} shop/c{number:04}/web/0");
+            for phase in ["running", "failing error=CRASHED"] {
+                fleet::run(&mut world, &format!("{report} {phase} restarts={restarts}")).unwrap();
+            }
+        }
+        let before = RowCount::so_far();
+        assert_eq!(model::rollout_step(&world.state, &fleet::acme(), &shop, world.time), None);
+        RowCount::since(before).read
+    };
+    let [small, large] = [10, 100].map(reads_of);
+    assert!(large <= small * LINEAR, "{small}, then {large}");
+}

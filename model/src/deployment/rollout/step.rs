@@ -65,7 +65,7 @@ pub(crate) fn is_wave_busy(state: &State, tenant: &Name, row: &Deployment) -> bo
     let needs_approval = row.needs_approval(rollout.wave);
     let erring = state.jobs_with_errors(tenant, name, None);
     let erring = erring.filter_map(|(key, _)| state.part(tenant, name, &key.cluster));
-    let mut suspects = erring.chain(marked(PartMark::Failed)).filter(is_awaited);
+    let suspects = erring.chain(marked(PartMark::Failed)).filter(is_awaited);
     let removals = Removals::of(state, tenant, row);
     let rest = state.deployment_clusters_of(tenant, name);
     let rest = rest.filter(|(_, part)| row.follows_updates(part) && !has_update(row, part));
@@ -82,7 +82,7 @@ pub(crate) fn is_wave_busy(state: &State, tenant: &Name, row: &Deployment) -> bo
         })
         && crashing_jobs(state, tenant, row).is_empty()
         && flapping_jobs(state, tenant, row).is_empty()
-        && suspects.all(|part| failure(state, row, &removals, &[part]).is_none())
+        && failure(state, row, &removals, &Vec::from_iter(BTreeMap::from_iter(suspects))).is_none()
         && adoption(state, (tenant, row), rollout.wave, rest).is_none()
 }
 
