@@ -267,10 +267,8 @@ impl<L: Ledger> TenantState<L> {
         {
             let (tenant, at) = (self.tenant.clone(), cluster.clone());
             let look = move |state: &State| {
-                // A held update may depend on any other deployment.
                 due.add_some(state, &tenant, &at, |name| {
                     only.as_ref().is_none_or(|only| only.contains(name))
-                        || state.jobs_with_errors(&tenant, name, Some(&at)).next().is_some()
                 });
                 due
             };

@@ -4,7 +4,7 @@
 //! are proposed at once, updates of running jobs as the rollout allows. Rollouts count each cluster
 //! separately, so a change on one of ten thousand clusters needs a look at that cluster only.
 
-use model::{Command, JobKey, Name, State, expected_jobs_on, is_synced, is_update};
+use model::{Command, JobKey, Name, State, Value, expected_jobs_on, is_synced, is_update};
 
 use crate::{
     Plan, PlanReport,
@@ -37,17 +37,19 @@ impl JobsToSync {
         self.add_some(state, tenant, cluster, |_| true);
     }
 
-    /// Adds the jobs that some deployments have on one cluster.
+    /// Adds the jobs that the changed deployments have on one cluster, and those that may depend on them.
     pub fn add_some(
         &mut self,
         state: &State,
         tenant: &Name,
         cluster: &Name,
-        is_wanted: impl Fn(&Name) -> bool,
+        is_changed: impl Fn(&Name) -> bool,
     ) {
         let mut projected = ProjectedState::of(state);
-        for deployment in state.deployments_on(tenant, cluster).filter(|name| is_wanted(name)) {
-            self.add_cluster(&mut projected, (tenant, deployment, cluster));
+        for deployment in state.deployments_on(tenant, cluster) {
+            if is_changed(deployment) || depends_on_others(state, tenant, deployment, cluster) {
+                self.add_cluster(&mut projected, (tenant, deployment, cluster));
+            }
         }
     }
 
@@ -75,6 +77,19 @@ impl JobsToSync {
     pub fn into_plan(self) -> Plan {
         sync(self.keys, self.report)
     }
+}
+
+/// Whether a deployment that it does not require may change its jobs on a cluster. A held update may wait for any other
+/// one, and the address of a database follows the workload of its server.
+fn depends_on_others(state: &State, tenant: &Name, deployment: &Name, cluster: &Name) -> bool {
+    let at = (tenant.clone(), deployment.clone(), cluster.clone());
+    let rows = state.deployment(tenant, deployment).zip(state.deployment_clusters.get(&at));
+    state.jobs_with_errors(tenant, deployment, Some(cluster)).next().is_some()
+        || rows.is_some_and(|(row, part)| {
+            let workloads = state.workloads_on(&at, row, row.revision_on(part));
+            let mut values = workloads.iter().flat_map(|(_, workload)| workload.env.values());
+            values.any(|value| matches!(value, Value::DatabaseRef { .. }))
+        })
 }
 
 /// Returns `SyncJobs` for the jobs on one cluster that must end, or that have copies to end.

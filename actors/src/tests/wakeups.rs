@@ -77,3 +77,21 @@ async fn first_window_gets_its_times_without_a_sweep() {
     fixture.until("the window has times", |fixture| fixture.ledger.read(has_times)).await;
     actors.stop().await;
 }
+
+/// The server of a database need not be a provider, and its update may change the address that its clients get.
+#[tokio::test(start_paused = true)]
+async fn change_of_another_deployment_plans_the_clients_of_databases() {
+    let fixture = ActorFixture::new();
+    fixture.acme().await;
+    fixture.deploy().await;
+    let (tenant, north) = (name("acme"), name("north"));
+    let targets = Targets::Clusters(BTreeSet::from([north.clone()]));
+    let mut spec = Box::new(DeploymentSpec::new(name("shop"), "1.0".into(), targets));
+    let host = model::Value::DatabaseRef { name: name("sales"), field: model::DatabaseField::Host };
+    spec.overrides.entry(name("web")).or_default().env.insert("DB_HOST".into(), host);
+    let client = Command::ApplyDeployment { tenant: tenant.clone(), draft: draft("till"), spec };
+    fixture.propose(client).await;
+    let mut jobs = planner::JobsToSync::default();
+    fixture.ledger.read(|state| jobs.add_some(state, &tenant, &north, |_| false));
+    assert_eq!(jobs.count(), 4, "the jobs of till, and not those of shop");
+}
