@@ -90,7 +90,7 @@ impl<L: Ledger> ActorContext<L> {
     /// ledger error; the next run plans again from the state.
     pub(crate) async fn propose(&self, path: &ActorPath, commands: Vec<Command>) -> RunResult {
         let has_more = commands.len() > self.config.proposals_max;
-        let mut run = RunResult { proposed: 0, has_more, error: None };
+        let mut run = RunResult { has_more, ..RunResult::default() };
         let timeout = Duration::from_millis(self.config.propose_timeout_ms);
         for command in commands.into_iter().take(self.config.proposals_max) {
             let _turn = self.ledger.throttle().turn().await;
@@ -102,6 +102,7 @@ impl<L: Ledger> ActorContext<L> {
                     // A node that is behind must neither add work nor plan the same again.
                     drop(self.ledger.wait_for(outcome.revision, deadline).await);
                     if let Err(rejection) = outcome.result {
+                        run.is_rejected = true;
                         tracing::debug!(
                             actor = %path,
                             code = %rejection.code,
@@ -164,5 +165,7 @@ pub(crate) struct RunResult {
     pub(crate) proposed: u64,
     /// The plan had more commands than `proposals_max`.
     pub(crate) has_more: bool,
+    /// A command was rejected as a whole.
+    pub(crate) is_rejected: bool,
     pub(crate) error: Option<String>,
 }

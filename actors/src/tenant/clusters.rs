@@ -77,31 +77,37 @@ impl<L: Ledger> TenantState<L> {
             && let Some((cluster, _)) = self.unplanned.take()
         {
             let (tenant, at) = (self.tenant.clone(), cluster.clone());
-            if !self.context.ledger.read(|state| planner::is_placed(state, &tenant, &at)) {
-                // A plan that panics must crash only the actor of its cluster.
-                let make = move |state: &State| {
-                    let plan = || planner::plan_cluster(state, &tenant, &at).commands;
-                    catch_unwind(AssertUnwindSafe(plan)).ok()
-                };
-                match self.context.plan((&self.tenant, &cluster), make).await?.as_deref() {
-                    Some([]) => {}
-                    Some([Command::AssignJobs { items: more }]) if more.len() <= RUN_JOBS => {
-                        items.extend_from_slice(more);
+            // A plan that panics must crash only the actor of its cluster.
+            let make = move |state: &State| {
+                let plan = || {
+                    if planner::is_placed(state, &tenant, &at) {
+                        return Vec::new();
                     }
-                    _ => self.unstarted.add([cluster.clone()]),
+                    planner::plan_cluster(state, &tenant, &at).commands
+                };
+                catch_unwind(AssertUnwindSafe(plan)).ok()
+            };
+            match self.context.plan((&self.tenant, &cluster), make).await?.as_deref() {
+                Some([]) => {}
+                Some([Command::AssignJobs { items: more }]) if more.len() <= RUN_JOBS => {
+                    items.extend_from_slice(more);
                 }
+                _ => self.unstarted.add([cluster.clone()]),
             }
             clusters.push(cluster);
             if clusters.len().is_multiple_of(TURN_CLUSTERS) {
                 tokio::task::yield_now().await;
             }
         }
-        self.start_next(myself).await?;
         let commands = Vec::from_iter((!items.is_empty()).then_some(Command::AssignJobs { items }));
         let run = self.context.propose(&self.path, commands).await;
         if run.error.is_some() {
             self.unplanned.add(clusters);
+        } else if run.is_rejected {
+            // A rule has panicked for one of the jobs, which must not keep the other clusters from their hosts.
+            self.unstarted.add(clusters);
         }
+        self.start_next(myself).await?;
         Ok(run)
     }
 
