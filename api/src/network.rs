@@ -88,7 +88,7 @@ pub trait Network: Clone + Send + Sync + 'static {
 pub struct GrpcConfig {
     /// Connecting may take this long, including the TLS handshake.
     pub connect_timeout_ms: u64,
-    /// An idle connection is pinged after this time. 0 means 2 s between control nodes, and 49 s on the client port,
+    /// An idle connection is pinged after this time. 0 means 2 s between control nodes, and 43 s on the client port,
     /// where the answer then has at least 5 minutes.
     pub keepalive_every_ms: u64,
     /// The connection is dropped if a ping has no answer for this long. The ping waits behind the data in flight.
@@ -123,7 +123,7 @@ impl Default for GrpcConfig {
 impl GrpcConfig {
     /// These limits for connections with agents, unless `keepalive_every_ms` is set. Renewals of the lease show that
     /// they work, and pings would cost several times their traffic. So a ping only keeps an idle connection open at
-    /// proxies, which close it after 50 or 60 s, and its answer may wait for a stall, or behind a whole window of data.
+    /// proxies, which have to allow 45 s, and its answer may wait for a stall, or behind a whole window of data.
     /// The rarest renewals come a second earlier, so a session needs no ping.
     #[must_use]
     pub fn for_agents(self) -> Self {
@@ -131,7 +131,7 @@ impl GrpcConfig {
             return self;
         }
         let keepalive_timeout_ms = self.keepalive_timeout_ms.max(300_000);
-        Self { keepalive_every_ms: 49_000, keepalive_timeout_ms, ..self }
+        Self { keepalive_every_ms: 43_000, keepalive_timeout_ms, ..self }
     }
 
     fn keepalive_every(self) -> Duration {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 const SECONDS_PER_MONTH: f64 = 30.0 * 86_400.0;
-/// A whole number of a metered host's renewals, which come every 48 s, or every 30 s with nodes of release 0.17.
-const METERED_REST_S: u64 = 240;
+/// A whole number of a metered host's renewals, which come every 42 s, or every 30 s with nodes of release 0.17.
+const METERED_REST_S: u64 = 210;
 
 /// The cost of a time of rest.
 struct Cost {

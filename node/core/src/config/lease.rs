@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 const QUIET_MARGIN_MS: u64 = 10_000;
 /// The longest quiet time, in ms. It keeps the summary of each minute.
 const QUIET_MAX_MS: u64 = 30_000;
-/// The same for a metered host. Proxies close a connection that is idle for 50 s.
-const METERED_QUIET_MAX_MS: u64 = 48_000;
+/// The same for a metered host. Firewalls and proxies may close a connection that is idle for 45 s.
+const METERED_QUIET_MAX_MS: u64 = 42_000;
 
 /// Leases of hosts. All control nodes need the same values; agents get them at the start of a
 /// session.
@@ -89,7 +89,7 @@ mod tests {
         let default = LeaseConfig::default();
         let of_fleets = [20_000, 40_000, 90_000].map(|ttl_ms| default.quiet_ms(ttl_ms, false));
         assert_eq!(of_fleets, [15_000, 30_000, 30_000]);
-        assert_eq!(default.quiet_ms(20_000, true), 48_000);
+        assert_eq!(default.quiet_ms(20_000, true), 42_000);
         let of_settings = [(6_000, 0, 0), (12_000, 0, 0), (20_000, 0, 1_000), (20_000, 5_000, 0)]
             .map(|(ttl_ms, renew_every_ms, grace_ms)| {
                 LeaseConfig { ttl_ms, renew_every_ms, grace_ms }.quiet_ms(ttl_ms, false)

@@ -80,7 +80,7 @@ async fn quiet_metered_host_keeps_its_session() {
     metered::set_label(&fixture, "true").await;
     sleep(Duration::from_secs(40)).await;
     let session = fixture.contact().session();
-    assert_eq!(pace(&machine).await, 48);
+    assert_eq!(pace(&machine).await, 42);
     assert_eq!(fixture.contact().session(), session);
 }
 
