@@ -8,8 +8,9 @@ use std::{fs, path::Path};
 const RESERVE: u64 = 1_024;
 /// The memory that a node needs for each session, with the host's share of the state.
 const SESSION_BYTES: u64 = 128 << 10;
-/// The number of sessions if the memory is unknown. An open file limit that allows fewer connections is low.
-const SESSIONS_USUAL: usize = 16_384;
+/// The least default for sessions. A lower one would lock out hosts that a small node has served before its upgrade,
+/// and their state takes its memory anyway. An open file limit that allows fewer connections is low.
+const SESSIONS_MIN: usize = 16_384;
 
 /// The memory of the machine, or the lowest limit of this process's cgroups. `root` is `/`.
 pub(super) fn memory_bytes(root: &Path) -> Option<u64> {
@@ -39,13 +40,13 @@ pub(super) fn limit_connections(
     let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
     let (server, sessions_max) = (&mut config.server, &mut config.sessions.sessions_max);
     if *sessions_max == 0 {
-        *sessions_max = memory_bytes.map_or(SESSIONS_USUAL, |all| count(all / SESSION_BYTES));
+        *sessions_max = count(memory_bytes.unwrap_or(0) / SESSION_BYTES).max(SESSIONS_MIN);
     }
     let mut expected = server.client_connections_max;
     if expected == 0 {
         // Operators, downloads and handshakes need connections too.
         server.client_connections_max = sessions_max.saturating_add((*sessions_max / 4).max(1_024));
-        expected = server.client_connections_max.min(SESSIONS_USUAL);
+        expected = server.client_connections_max.min(SESSIONS_MIN);
     }
     let free = count(open_files_max - RESERVE.min(open_files_max / 2));
     server.peer_connections_max = server.peer_connections_max.min(free / 4).max(1);
@@ -86,10 +87,10 @@ mod tests {
             let config = limit_connections(config, u64::MAX, Some(gib << 30));
             (config.sessions.sessions_max, config.server.client_connections_max)
         };
-        assert_eq!(limits(0, 0, 1), (8_192, 10_240));
+        assert_eq!(limits(0, 0, 1), (16_384, 20_480));
         assert_eq!(limits(0, 0, 16), (131_072, 163_840));
         assert_eq!(limits(40_000, 0, 1), (40_000, 50_000));
-        assert_eq!(limits(0, 100, 1), (8_192, 100));
+        assert_eq!(limits(0, 100, 3), (24_576, 100));
     }
 
     #[test]

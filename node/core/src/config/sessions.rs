@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default, deny_unknown_fields)]
 pub struct SessionsConfig {
     /// The node serves this many agents at once, and rejects further ones. 0 means 8,192 for each GiB of memory that
-    /// the machine or the node's cgroup has.
+    /// the machine or the node's cgroup has, and at least 16,384.
     pub sessions_max: usize,
     /// An agent has this long to send its first message.
     pub hello_ms: u64,
