@@ -172,6 +172,7 @@ impl Connections<'_> {
             is_connected: self.attempts.is_connected(),
             is_crowded: self.crowd.is_large(),
         };
+        self.client.control_nodes.set_urgent(now.has_stop_jobs);
         let lease = self.client.lease().clone();
         let due = self.search.due(&lease, now).filter(|_| !self.attempts.is_full());
         if due.is_some_and(|due| due <= Instant::now()) {

@@ -282,10 +282,10 @@ pub fn server(config: GrpcConfig) -> Server {
 /// Limits of the handshakes of a port: of [`accept`], and of the client and peer ports of a control node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcceptConfig {
-    /// A port runs this many handshakes at once, and further callers wait. The client and peer ports count one until
-    /// its first call is answered. They run as many again for operators, and a quarter for machines that join. They
-    /// close a caller after 8 s, when twelve times as many wait, or when less than an eighth of their connections is
-    /// free.
+    /// A port runs this many handshakes at once, and further callers wait. The client port runs as many again for
+    /// operators and for hosts without `stop` jobs, and a quarter for machines that join. Those of the last two count
+    /// until their first call is answered. The client and peer ports close a caller after 8 s, when twelve times as
+    /// many wait, or when less than an eighth of their connections is free.
     pub handshakes_max: usize,
     /// A handshake may take this long. The client and peer ports allow this time for the caller's first message and
     /// again for the rest, and do not count the wait in between.

@@ -63,7 +63,7 @@ pub use crate::service_trust::{
 pub use crate::tls::{
     Claim, ClientStream, HTTP1, HTTP2, Hello, Peer, PinnedPeer, ServerStream, TimeSource, TlsError,
     TrustRoot, accept, client_config, client_port_config, connect, connect_at, connect_pinned,
-    connect_to_node, peer_port_config,
+    connect_to_node, peer_port_config, urgent,
 };
 pub use crate::token::{JoinToken, TOKEN_BYTES, TokenError, TokenHash};
 pub use crate::token_login::{

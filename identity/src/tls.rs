@@ -12,7 +12,7 @@
 
 mod hello;
 
-pub use hello::{Claim, Hello, accept};
+pub use hello::{Claim, Hello, accept, urgent};
 
 use std::fmt;
 use std::io;

@@ -3,6 +3,7 @@
 //! Any control node serves any request. The list starts with the addresses from the command line.
 //! Each session adds the cluster's current addresses, and the agent saves the list to disk.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -37,6 +38,7 @@ pub struct ControlNodePool {
     head_start: Duration,
     way_to: Box<WayTo>,
     dial: Box<Dial>,
+    is_urgent: Arc<AtomicBool>,
     known_max: usize,
     /// Counts the beginnings and ends of sessions.
     sessions: watch::Sender<u64>,
@@ -55,10 +57,14 @@ impl ControlNodePool {
         (addresses, known_max): (Vec<String>, usize),
     ) -> Result<Self, TlsError> {
         let (certificate, wire) = (certificate.into(), wire.for_agents());
+        let is_urgent = Arc::new(AtomicBool::new(false));
+        let hurries = is_urgent.clone();
         // Built for each connection, because an agent that joins another cluster trusts that
         // cluster from then on.
         let tls = move || {
-            identity::client_config(certificate.current().trust(), Some(&certificate), time.clone())
+            let own = certificate.current();
+            let tls = identity::client_config(own.trust(), Some(&certificate), time.clone());
+            if hurries.load(Ordering::Relaxed) { tls.map(identity::urgent) } else { tls }
         };
         tls()?;
         let head_start = Duration::from_millis(wire.connect_timeout_ms);
@@ -77,7 +83,7 @@ impl ControlNodePool {
             api::network::channel(&network, addr, wrap, wire).map(api::network::rpc_channel)
         };
         let way_to = Box::new(move |addr: &str| ways.way_to(addr));
-        Ok(Self { head_start, way_to, ..Self::with_dial(dial, (addresses, known_max)) })
+        Ok(Self { head_start, way_to, is_urgent, ..Self::with_dial(dial, (addresses, known_max)) })
     }
 
     /// Connects to an address with `dial`. Keeps at most `known_max` addresses.
@@ -91,6 +97,7 @@ impl ControlNodePool {
             way_to: Box::new(|_| None),
             own: Mutex::default(),
             dial: Box::new(dial),
+            is_urgent: Arc::default(),
             known_max,
             sessions: watch::Sender::new(0),
         };
@@ -128,6 +135,11 @@ impl ControlNodePool {
     pub(crate) fn time_ms(&self) -> Option<u64> {
         let (time_ms, told_at) = self.own().time?;
         Some(time_ms.saturating_add(u64::try_from(told_at.elapsed().as_millis()).ok()?))
+    }
+
+    /// Sets whether later connections pass the hosts that wait at a crowded node.
+    pub(crate) fn set_urgent(&self, is_urgent: bool) {
+        self.is_urgent.store(is_urgent, Ordering::Relaxed);
     }
 
     pub(crate) fn head_start(&self) -> Duration {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rustls::{AlertDescription, ServerConfig, server::Acceptor};
+use rustls::{AlertDescription, ClientConfig, ServerConfig, server::Acceptor};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
@@ -22,11 +22,11 @@ const BUSY: u8 = 224;
 pub enum Claim {
     /// An operator, a person, or a program with an API token.
     Operator,
-    /// An agent with a certificate.
+    /// An agent with a certificate, which has time to wait.
     Host,
     /// A caller without a certificate, such as a machine that joins.
     Newcomer,
-    /// A control node, or a caller that says nothing.
+    /// A control node, an [`urgent`] agent, or a caller that says nothing.
     Other,
 }
 
@@ -38,6 +38,12 @@ pub(super) fn claim_name(principal: Option<&Principal>) -> Option<Vec<u8>> {
         Some(Principal::Node { .. }) => None,
         None => Some(NEWCOMER.to_vec()),
     }
+}
+
+/// The configuration of an agent that must not wait behind the sessions of other hosts.
+pub fn urgent(mut config: Arc<ClientConfig>) -> Arc<ClientConfig> {
+    Arc::make_mut(&mut config).alpn_protocols.retain(|name| name.as_slice() != HOST);
+    config
 }
 
 impl TlsError {

@@ -1,8 +1,7 @@
 //! Limits the connections and handshakes of a port.
 //!
 //! When a large fleet reconnects, its handshakes take many seconds. So callers wait here and not in the kernel's queue,
-//! and operators and joining machines have turns of their own. A caller that has given up or finds no room costs no
-//! handshake.
+//! and each [`Claim`] has turns of its own. A caller that has given up or finds no room costs no handshake.
 
 use super::Port;
 use crate::{NodeContext, access::ConnectionInfo, limits::KeptTurn};
@@ -44,6 +43,7 @@ struct Handshakes {
     slots: Arc<Semaphore>,
     operator_turns: Arc<Semaphore>,
     newcomers: Queue,
+    hosts: Queue,
     others: Queue,
     /// The queues leave this many slots for operators.
     spare_slots: usize,
@@ -81,6 +81,7 @@ pub(super) fn accept<Io: ByteStream + 'static>(
         slots: Arc::new(Semaphore::new(slots)),
         operator_turns: Arc::new(Semaphore::new(turns)),
         newcomers: queue(newcomer_turns),
+        hosts: queue(turns),
         others: queue(turns),
         spare_slots: slots / 8,
         limit: Duration::from_millis(config.handshake_timeout_ms),
@@ -100,7 +101,7 @@ pub(super) fn accept<Io: ByteStream + 'static>(
     };
     // Each step has a limit of its own.
     let callers = AcceptConfig {
-        handshakes_max: (turns + newcomer_turns).saturating_mul(CALLERS_PER_TURN),
+        handshakes_max: (turns * 2 + newcomer_turns).saturating_mul(CALLERS_PER_TURN),
         handshake_timeout_ms: u64::MAX,
     };
     api::network::accept(incoming.boxed(), handshake, callers).boxed()
@@ -133,7 +134,9 @@ impl Handshakes {
         };
         let proven = timeout(self.limit, Box::pin(self.identify(hello))).await.ok()?;
         let (stream, caller) = proven.inspect_err(|error| rejected(error)).ok()?;
-        let turn = if claim == Claim::Operator { KeptTurn::default() } else { KeptTurn::new(turn) };
+        // The others include hosts with `stop` jobs, whose renewals must not wait for the log.
+        let has_time = matches!(claim, Claim::Host | Claim::Newcomer);
+        let turn = if has_time { KeptTurn::new(turn) } else { KeptTurn::default() };
         Some((stream, ConnectionInfo { slot: Some(Arc::new(slot)), turn, source, ..caller }))
     }
 
@@ -153,7 +156,8 @@ impl Handshakes {
         let Queue { turns, places } = match claim {
             Claim::Operator => return self.operator_turns.clone().acquire_owned().await.ok(),
             Claim::Newcomer => &self.newcomers,
-            Claim::Host | Claim::Other => &self.others,
+            Claim::Host => &self.hosts,
+            Claim::Other => &self.others,
         };
         if let Ok(turn) = turns.clone().try_acquire_owned() {
             return Some(turn);

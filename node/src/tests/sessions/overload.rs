@@ -150,3 +150,27 @@ async fn turn_of_a_handshake_ends_when_the_session_has_begun() {
     tokio::time::timeout(second, next).await.unwrap();
     assert!(fixture.is_connected());
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_host_with_a_stop_job_passes_sessions_that_have_not_begun() {
+    for (policy, passes) in [(OnDisconnect::Stop, true), (OnDisconnect::KeepRunning, false)] {
+        let mut config = node_core::Config::default();
+        config.accept.handshakes_max = 1;
+        let (fixture, machine) = (SessionFixture::with_config(config).await, TestMachine::new());
+        fixture.acme(policy).await;
+        let _agent = fixture.agent(&machine).await;
+        until("the host connects", 5_000, || fixture.is_connected()).await;
+        let key = fixture.deploy().await;
+        until("the job runs", 20_000, || fixture.phase(&key) == Some(Phase::Running)).await;
+        // It keeps the only turn, because it sends no Hello.
+        let host = node_core::testing::agent("acme", "edge");
+        let mut client = AgentsClient::new(fixture.local_channel(host));
+        let (_out, messages) = mpsc::channel::<v1::AgentMessage>(1);
+        let _inbound = client.session(ReceiverStream::new(messages)).await.unwrap();
+        let session = fixture.contact().session();
+        fixture.network.cut();
+        fixture.network.mend();
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(fixture.contact().session() > session, passes, "{policy:?}");
+    }
+}
