@@ -53,6 +53,9 @@ fn facts(descriptors: &[u8]) -> BTreeSet<String> {
 fn nothing_of_the_released_protocol_is_removed_renumbered_or_retyped() {
     let (released, now) = (facts(RELEASED), facts(DESCRIPTORS));
     assert!(released.len() > 500, "the released protocol is read");
-    let lost: Vec<_> = released.difference(&now).collect();
-    assert_eq!(lost, Vec::<&String>::new());
+    let lost: Vec<_> = released.difference(&now).cloned().collect();
+    // These are streams now. On the wire, a stream with one message is a unary call.
+    let one = "muster.v1.PeerPayload false";
+    let unary = |rpc| format!("rpc muster.v1.{rpc}: {one} to {one}");
+    assert_eq!(lost, ["Forward.Linearize", "Forward.Propose", "Raft.Append"].map(unary));
 }

@@ -76,3 +76,22 @@ pub fn release_free_memory() {
         libc::malloc_trim(0);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn block_from_before_the_switch_stays_with_the_system() {
+        let [small, large] = [64, 1 << 20].map(|size| Layout::from_size_align(size, 8).unwrap());
+        // SAFETY: Each block is resized and freed once, with its layout.
+        unsafe {
+            let before = Allocator.alloc(small);
+            Allocator::prefer_speed();
+            let grown = [before, Allocator.alloc(small)]
+                .map(|block| Allocator.realloc(block, small, large.size()));
+            assert_eq!(grown.map(is_of_mimalloc), [false, true]);
+            grown.into_iter().for_each(|block| Allocator.dealloc(block, large));
+        }
+    }
+}

@@ -37,6 +37,7 @@ const ALLOWED_IN: &[(&str, &[&str])] = &[
     ("openraft", &["consensus"]),
     ("sled", &["storage"]),
     ("bincode", &["storage"]),
+    ("mimalloc", &["storage"]),
     ("ractor", &["actors"]),
     // `bench` speaks to etcd with it, and `agent` to log servers.
     ("prost", &["api", "agent", "bench"]),

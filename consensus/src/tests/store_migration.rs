@@ -43,6 +43,7 @@ async fn lone_node(level: u32, snapshot_every_rows: u64) -> TestCluster {
 /// Stops a node, and gives its store the rows of the state, as releases before 0.15 did.
 pub(super) async fn stop_with_old_store(cluster: &mut TestCluster, id: NodeId) {
     let state = cluster.ledger(id).read(State::clone);
+    cluster.ledger(id).inner_core().replica.store.write_tail().unwrap();
     cluster.crash(id, CrashLoss::Nothing).await;
     make_old(cluster.machines[&id].home.open().unwrap(), &state).await;
 }

@@ -406,9 +406,13 @@ async fn removed_node_certificate_is_rejected() {
     let (peer, client) = (node.peer(two.clone()), node.client(two));
     let pre_vote = || ask_pre_vote(peer.clone());
     assert_eq!(pre_vote().await.unwrap_err().code(), Code::FailedPrecondition, "access is allowed");
+    let (requests, sent) = futures::channel::mpsc::unbounded::<v1::PeerPayload>();
+    let kept = v1::raft_client::RaftClient::new(peer.clone()).append(sent).await.unwrap();
     node.decide(Command::RemoveNode { id: NodeId(2) }).await;
+    drop(requests.unbounded_send(v1::PeerPayload::default()));
     let asked = v1::JoinRequest { node_id: 2, ..Default::default() };
-    let mut refusals = vec![pre_vote().await];
+    let mut refusals = vec![kept.into_inner().message().await.map(drop)];
+    refusals.push(pre_vote().await);
     refusals.push(ask!(peer, join_client::JoinClient.join(asked)));
     let asked = v1::GetNodeStatusRequest {};
     refusals.push(ask!(client, inspect_client::InspectClient.get_status(asked)));

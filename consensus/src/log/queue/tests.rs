@@ -214,3 +214,15 @@ fn only_operators_have_operator_priority() {
         assert_eq!(Priority::of(&caller), Priority::System);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn second_entry_starts_only_beside_a_slow_one() {
+    for (entry_ms, started) in [(4, Duration::from_millis(4)), (100, OVERLAP_AFTER)] {
+        let (queue, _log) = queue(LedgerConfig::default(), entry_ms);
+        let began = Instant::now();
+        let _first = ask(&queue, Priority::Operator, 5_000).await;
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        queue.propose(blob(), Priority::Operator, within(5_000)).await.unwrap();
+        assert_eq!(began.elapsed(), started + Duration::from_millis(entry_ms));
+    }
+}
