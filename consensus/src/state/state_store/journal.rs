@@ -273,7 +273,8 @@ impl EventHistory for StateStore {
     }
 
     fn oldest(&self) -> Option<Revision> {
-        self.write_tail().ok()?;
+        // A failed batch has removed no row. The next page reports its fault.
+        drop(self.write_tail());
         let (from, to) = KeyPrefix::Journal.bounds();
         let first = self.kv.range(&from, &to, 1).ok()?;
         let (key, _) = first.first()?;

@@ -214,3 +214,17 @@ fn entries_in_quick_succession_share_a_batch_with_their_position_and_reads_see_t
     assert_eq!(store.journal(Revision(0), (9, usize::MAX)).unwrap().len(), 4);
     assert_eq!(stored(), (4, 4));
 }
+
+#[test]
+fn failed_batch_is_the_last_one_and_does_not_look_like_a_pruned_journal() {
+    use crate::ledger::publish::EventHistory as _;
+    let home = SimulatedKvFactory::new(SimulatedKvConfig::default());
+    let store = StateStore::open(Arc::new(home.open().unwrap()), JournalLimits::none()).unwrap();
+    store.write(&position(), &[step(1, 1).into()]).unwrap();
+    for (revision, writes) in [(2, 0), (3, u64::MAX)] {
+        home.fill_disk_after(writes);
+        store.write(&position(), &[step(revision, 1).into()]).unwrap_err();
+    }
+    assert_eq!(store.journal_bounds().unwrap(), Some((1, 1)));
+    assert_eq!(store.oldest(), Some(Revision(1)));
+}
