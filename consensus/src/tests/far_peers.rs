@@ -104,8 +104,12 @@ struct FarClient {
 
 impl FarClient {
     fn open(dial: Duration) -> (Self, mpsc::Receiver<DuplexStream>) {
+        Self::with(dial, GrpcConfig::default())
+    }
+
+    fn with(dial: Duration, wire: GrpcConfig) -> (Self, mpsc::Receiver<DuplexStream>) {
         let (server, dialled) = mpsc::channel(8);
-        let transport = GrpcTransport::insecure(FarFabric { dial, server }, GrpcConfig::default());
+        let transport = GrpcTransport::insecure(FarFabric { dial, server }, wire);
         let peer = Peer { peer_addr: "far.test:1".to_owned(), client_addr: String::new() };
         let target = CallTarget { id: NodeId(2), peer, lane: TrafficClass::Heartbeat };
         (Self { transport, target }, dialled)
@@ -172,4 +176,15 @@ async fn request_that_crosses_the_end_of_its_stream_is_known_to_have_no_effect()
     assert!(matches!(client.call(Method::Propose).await, Err(TransportError::Refused { .. })));
     assert_eq!(peer.handled.load(Relaxed), 2);
     client.call(Method::Propose).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_stream_never_takes_the_place_of_a_call() {
+    let wire = GrpcConfig { streams_max: 1, ..GrpcConfig::default() };
+    let ((client, dialled), peer) = (FarClient::with(Duration::ZERO, wire), HalfServer::default());
+    peer.serve(dialled);
+    for _ in 0..3 {
+        client.call(Method::Propose).await.unwrap();
+    }
+    assert_eq!(peer.streams.load(Relaxed), 3);
 }

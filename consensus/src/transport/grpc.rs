@@ -40,6 +40,8 @@ use tonic::{Code, Response, Status, transport::Channel};
 
 /// `silence_max` is the connect timeout divided by this number.
 const SILENCE_PART: u32 = 4;
+/// One in this many streams of a connection is set aside for idle ones.
+const IDLE_PART: usize = 32;
 
 type Open = dyn Fn(&CallTarget) -> Result<Channel, AddressError> + Send + Sync;
 
@@ -50,9 +52,9 @@ pub struct GrpcTransport {
     age_max: Duration,
     /// A connection is dropped if a call times out after this long without any answer.
     silence_max: Duration,
-    /// Concurrent calls on one connection. HTTP/2 would queue further ones, and nobody would know
+    /// Streams of one connection, with the idle ones. HTTP/2 would queue further calls, and nobody would know
     /// whether they were sent.
-    calls_max: usize,
+    streams_max: usize,
     connections: Arc<Connections>,
 }
 
@@ -144,10 +146,10 @@ impl GrpcTransport {
         open: impl Fn(&CallTarget) -> Result<Channel, AddressError> + Send + Sync + 'static,
         (wire, age_max): (GrpcConfig, Duration),
     ) -> Self {
-        let calls_max = wire.streams_max as usize;
+        let streams_max = wire.streams_max as usize;
         let silence_max = Duration::from_millis(wire.connect_timeout_ms) / SILENCE_PART;
         let connections = Arc::default();
-        Self { open: Box::new(open), age_max, silence_max, calls_max, connections }
+        Self { open: Box::new(open), age_max, silence_max, streams_max, connections }
     }
 
     fn connection(&self, target: &CallTarget) -> Result<Connection, AddressError> {
@@ -158,8 +160,9 @@ impl GrpcTransport {
             }
             let number = self.connections.opened.fetch_add(1, Ordering::Relaxed);
             let (since, channel) = (Instant::now(), (self.open)(target)?);
-            let places = Arc::new(Semaphore::new(self.calls_max));
-            let (silence, streams) = Default::default();
+            let idle_max = self.streams_max / IDLE_PART;
+            let places = Arc::new(Semaphore::new(self.streams_max - idle_max));
+            let (silence, streams) = (Arc::default(), Arc::new(Streams::new(idle_max)));
             let connection = Connection { number, since, channel, places, silence, streams };
             // Drop connections to an old address of this peer.
             by_target.retain(|known, _| known.id != target.id || known.peer == target.peer);

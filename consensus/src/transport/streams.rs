@@ -15,16 +15,14 @@ use tonic::{Response, Status, Streaming};
 
 /// The header with which a node says that it answers a request before the end of its stream.
 pub(super) const KEEPS_STREAMS: &str = "muster-keeps-streams";
-/// Idle streams of one connection.
-const IDLE_MAX: usize = 8;
 
 /// The streams of one connection.
-#[derive(Default)]
 pub(super) struct Streams(Mutex<Pool>);
 
 #[derive(Default)]
 struct Pool {
     idle: Vec<OpenStream>,
+    idle_max: usize,
     may_keep: bool,
 }
 
@@ -35,6 +33,10 @@ struct OpenStream {
 }
 
 impl Streams {
+    pub(super) fn new(idle_max: usize) -> Self {
+        Self(Mutex::new(Pool { idle_max, ..Pool::default() }))
+    }
+
     /// Makes a call on an idle stream, or on one that `open` begins.
     pub(super) async fn call<F>(
         &self,
@@ -72,7 +74,7 @@ impl Streams {
             return Ok(answer);
         }
         let mut pool = storage::lock(&self.0);
-        if pool.idle.len() < IDLE_MAX {
+        if pool.idle.len() < pool.idle_max {
             pool.idle.push(stream);
         }
         Ok(answer)
@@ -81,14 +83,11 @@ impl Streams {
     /// A request on a stream that has ended would have an unknown outcome, although the peer's port may be closed.
     fn take_idle(&self, method: Method) -> Option<OpenStream> {
         let mut pool = storage::lock(&self.0);
-        loop {
-            let at = pool.idle.iter().rposition(|stream| stream.method == method)?;
-            let mut stream = pool.idle.remove(at);
-            if stream.answers.message().now_or_never().is_none() {
-                return Some(stream);
-            }
-            // Another release may answer at that address now.
-            pool.may_keep = false;
-        }
+        let before = pool.idle.len();
+        pool.idle.retain_mut(|stream| stream.answers.message().now_or_never().is_none());
+        // After the end of any stream, another release may answer at that address.
+        pool.may_keep = pool.may_keep && pool.idle.len() == before;
+        let at = pool.idle.iter().rposition(|stream| stream.method == method)?;
+        Some(pool.idle.remove(at))
     }
 }
