@@ -58,7 +58,7 @@ pub struct LedgerConfig {
     pub batch_commands_max: usize,
     /// A larger command is rejected as `COMMAND_TOO_LARGE`. It must not exceed `queue_bytes_max`.
     pub command_bytes_max: usize,
-    /// This many entries may be proposed and not yet committed.
+    /// This many entries may be proposed and not yet committed. They start at least 8 ms apart.
     pub entries_in_flight_max: usize,
     /// The leader queues this many proposals, and rejects further ones as `OVERLOADED`.
     pub queue_proposals_max: usize,

@@ -1,7 +1,7 @@
 //! Returns freed memory to the system.
 //!
-//! The GNU allocator keeps it for the thread that used it. Large documents are parsed on any thread of a pool, so each of
-//! them would keep the memory of one. Large changes and checkpoints leave free memory in the middle of its heaps.
+//! An allocator keeps it for later use. Large documents are parsed on any thread of a pool, so each of
+//! them would keep the memory of one. Large changes and checkpoints leave free memory in the middle of the heaps.
 
 use crate::blocking::aside;
 use consensus::Ledger;
