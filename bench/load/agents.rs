@@ -196,6 +196,8 @@ fn profile() -> HostProfile {
     };
     let components = [("disk", "sda"), ("nic", "eth0"), ("nic", "wwan0"), ("usb", "1-1")];
     profile.facts.components = components.map(component).into();
+    let consent = (model::Component::MANAGED, model::Component::MANAGED_IN_USE);
+    profile.facts.components.push(component(consent));
     profile.agent.feature_level = model::FEATURE_LEVEL_MAX;
     profile.agent.addresses = vec!["192.0.2.1".to_owned()];
     profile

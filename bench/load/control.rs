@@ -154,13 +154,33 @@ impl ControlCluster {
         Ok(())
     }
 
+    /// A command in the environment of the first operator.
+    fn as_operator(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut own = command(program, self.cores.others.as_ref());
+        own.env("MUSTER_IDENTITY", self.data(0).join("admin"));
+        own.env("MUSTER_SERVER", self.addresses.join(","));
+        own.envs(["XDG_CONFIG_HOME", "XDG_RUNTIME_DIR"].map(|name| (name, self.folder.path())));
+        own
+    }
+
     /// Runs the command line as the first operator.
     pub(crate) async fn try_cli(&self, arguments: &[&str]) -> Result<Output> {
-        let mut cli = command(&self.program, self.cores.others.as_ref());
-        cli.env("MUSTER_IDENTITY", self.data(0).join("admin"));
-        cli.env("MUSTER_SERVER", self.addresses.join(",")).current_dir(self.folder.path());
-        cli.envs(["XDG_CONFIG_HOME", "XDG_RUNTIME_DIR"].map(|name| (name, self.folder.path())));
+        let mut cli = self.as_operator(&self.program);
+        cli.current_dir(self.folder.path());
         cli.args(arguments).output().await.context("could not run muster")
+    }
+
+    /// Runs a shell command that has to succeed, as the first operator and in the caller's folder.
+    pub(crate) async fn shell(&self, line: &str, sites: u32) -> Result<()> {
+        let file = fs::read(self.data(0).join("addr.json"))?;
+        let addresses: serde_json::Value = serde_json::from_slice(&file)?;
+        let web = addresses["web"].as_str().context("the first node has no web port")?;
+        let mut shell = self.as_operator("sh");
+        shell.env("MUSTER", &self.program).env("MUSTER_WEB", format!("https://{web}"));
+        let status =
+            shell.env("MUSTER_SITES", sites.to_string()).args(["-c", line]).status().await?;
+        ensure!(status.success(), "`{line}` failed ({status})");
+        Ok(())
     }
 
     /// The output of a command that has to succeed.

@@ -65,6 +65,10 @@ pub(crate) struct TrialOptions {
     /// Keep the folder with the data and logs of the nodes
     #[arg(long)]
     keep: bool,
+    /// A shell command to run after the last step, while the fleet is up. It gets MUSTER, MUSTER_IDENTITY,
+    /// MUSTER_SERVER, MUSTER_WEB and MUSTER_SITES
+    #[arg(long, value_name = "COMMAND")]
+    then: Option<String>,
 }
 
 fn whole_renewals(text: &str) -> Result<u64, &'static str> {
@@ -101,13 +105,16 @@ pub(crate) async fn run(
     let workers = Workers::start(&control, sites, summary_every_s).await?;
     let figures = FleetResults::new(sites);
     let mut trial = Trial { options, sites, workers, control, figures, reads: Default::default() };
-    let result = Box::pin(trial.steps(first_term)).await;
+    let mut result = Box::pin(trial.steps(first_term)).await;
     if result.is_err() {
         drop(trial.note_stability(first_term).await);
         // The logs are gone afterwards, and the failure may be hard to repeat.
         let jobs = trial.control.cli(&["get", "jobs", "-o", "wide"]).await.unwrap_or_default();
         let troubled = jobs.lines().filter(|row| !row.contains(" RUNNING "));
         troubled.take(10).for_each(|row| eprintln!("{row}"));
+    } else if let Some(line) = &options.then {
+        announce(line);
+        result = trial.control.shell(line, sites).await;
     }
     Ok((trial.figures, result))
 }

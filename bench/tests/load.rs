@@ -55,6 +55,23 @@ fn check_fleet(sites: u32) {
 }
 
 #[test]
+fn failed_command_fails_the_trial_after_it_has_reached_the_fleet() {
+    let has_muster = Path::new(GENERATOR).with_file_name("muster").exists();
+    if !prerequisites::require(has_muster, "build muster")
+        || !prerequisites::require_programs(&["ss"])
+    {
+        return;
+    }
+    let arguments =
+        "sites 1 --deployments 1 --idle --rest-s 5 --no-summaries --shared-cores --then";
+    let then = r#""$MUSTER" get deployments -o name && echo "$MUSTER_WEB" && exit 7"#;
+    let output = Command::new(GENERATOR).args(arguments.split(' ')).arg(then).output().unwrap();
+    let [shown, said] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    assert!(shown.contains("app0") && shown.contains("https://127.0.0.1:"), "{shown}{said}");
+    assert!(!output.status.success() && said.contains("exit status: 7"), "{said}");
+}
+
+#[test]
 fn muster_and_etcd_are_measured_alike() {
     let arguments = "etcd --clients 3 --seconds 1 --kills 1 --rounds 1";
     let Some(table) = table(&["etcd"], arguments) else { return };
