@@ -15,7 +15,7 @@ import sys
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -40,7 +40,7 @@ UPDATE = {**ACME, **PLAN, "name": "app0", "keep_version": True, "env": {"V": {"l
 MANIFESTS = {**ACME, **PLAN, "allow_removal": ["cluster"]}
 
 # The words of the CLI, and the call of REST with its fields, that do about the same.
-Action = tuple[str, str, dict[str, object]]
+Action = tuple[str, str, Mapping[str, object]]
 EVERYDAY: list[Action] = [
     ("status", "Fleet/GetSummary", ACME),
     ("status app0", "Deployments/Get", APP),
@@ -130,7 +130,7 @@ def cli(words: str, token: str = "") -> str:
     return done.stdout.strip()
 
 
-def rest(call: str, fields: dict[str, object], token: str) -> None:
+def rest(call: str, fields: Mapping[str, object], token: str) -> None:
     request = urllib.request.Request(f"{WEB}/v1/{call}", json.dumps(fields).encode(), {"Authorization": f"Bearer {token}"})
     try:
         with urllib.request.urlopen(request, timeout=STEP_MAX_S, context=TLS) as answer:
