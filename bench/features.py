@@ -52,6 +52,7 @@ EVERYDAY: list[Action] = [
     ("role can", "Callers/GetPermissions", ACME),
 ]
 PLAN_UPDATE: Action = ("deploy --name app0 --keep-version --env V=3 --dry-run", "Deployments/Deploy", UPDATE)
+ROLLBACK: Action = ("rollback app0 --dry-run", "Deployments/Rollback", {**APP, **PLAN})
 RESTART: Action = ("restart app0 --cluster c0 --dry-run", "Jobs/Restart", {**APP, **PLAN, "cluster": "c0"})
 ADMIN: list[Action] = [
     *EVERYDAY,
@@ -64,7 +65,7 @@ ADMIN: list[Action] = [
     ("get volumes", "Volumes/List", ACME),
     ("get rehearsals app0", "Backups/ListRehearsals", {**ACME, "deployment": "app0"}),
     ("doctor", "Volumes/Review", ACME),
-    ("rollback app0 --dry-run", "Deployments/Rollback", {**APP, **PLAN}),
+    ROLLBACK,
     ("rollback app0 --cluster c1 --dry-run", "Deployments/Pin", {**APP, **PLAN, "cluster": "c1", "roll_back": True}),
     ("rollout pin app0 --cluster c2", "Deployments/Pin", {**APP, "cluster": "c2"}),
     ("rollout unpin app0 --cluster c2", "Deployments/Unpin", {**APP, "cluster": "c2"}),
@@ -75,7 +76,7 @@ ADMIN: list[Action] = [
     ("host distrust h3 --reason stolen --dry-run", "Hosts/Distrust", {**HOST, **PLAN, "reason": "stolen"}),
     ("silence --cluster c3 --for 1h --name c3", "Alerts/Silence", {**ACME, "name": "c3", "spec": {"cluster": "c3", "reason": "closed"}, "duration": "1h"}),
 ]
-ACTIONS = {"": ADMIN, "a tenth of the sites": [*EVERYDAY, RESTART], "all sites": EVERYDAY, "a deployer": [PLAN_UPDATE]}
+ACTIONS = {"": ADMIN, "a tenth of the sites": [*EVERYDAY, RESTART], "all sites": EVERYDAY, "a deployer": [PLAN_UPDATE, ROLLBACK]}
 PAGES = {
     "": ["", "deployments/app0", "edit/app0", "clusters/c1", "hosts", "hosts/h3", "volumes", "backups", "operations", "access", "permissions"],
     "all sites": ["", "deployments/app0"],

@@ -22,7 +22,8 @@ impl ChangeApplier {
             let rows = before.deployment(&tenant, &name).zip(after.deployment(&tenant, &name));
             let Some((was, is)) = rows else { return Ok(Vec::new()) };
             let (schema, specs) = (changes.schema()?, [&was.spec, &is.spec]);
-            let visible = limits.map(|limits| before.narrowed(&tenant, &limits));
+            // The node keeps this view. Narrowing `before` would copy the rows of all sites for each plan.
+            let visible = limits.map(|own| changes.context.fork_within(&tenant, Some(&own)).0);
             let state = visible.as_ref().unwrap_or(before);
             Ok(manifest::history::between_specs(schema, state, (&tenant, was), specs, CHANGES_MAX))
         };
