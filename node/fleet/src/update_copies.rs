@@ -89,11 +89,11 @@ impl<'a> FleetView<'a> {
             .then(|| way_back(&key.deployment))
     }
 
-    /// See `DeploymentProgress.data_warning`.
-    pub(crate) fn data_warning(self, row: &Deployment) -> Option<String> {
+    /// See `DeploymentProgress.data_warning`. `outdated` is the note about outdated agents.
+    pub(crate) fn data_warning(self, row: &Deployment, outdated: Option<String>) -> Option<String> {
         let all = [
             self.changed_files_note(row),
-            self.outdated_note(row),
+            outdated,
             self.absent_returns(row),
             self.event_warning(row).or_else(|| self.failed_update_advice(row)),
             self.unmet_terms(row).or_else(|| self.unsaved_claim_note(row)),

@@ -79,7 +79,8 @@ impl FleetView<'_> {
         let is_open = is_update && own.as_ref().is_none_or(has_run);
         let of_data = is_open.then(|| self.of_returning_data(row, change, None)).flatten();
         progress.done &= of_data.is_none();
-        progress.data_warning = self.data_warning(row);
+        let outdated = self.outdated_note(row);
+        progress.data_warning = self.data_warning(row, outdated.clone());
         let has_copy = progress.data_warning.is_some() && self.failed_update_advice(row).is_some();
         progress.has_copy = has_copy.then_some(true);
         let mut verdict = of_data.or(own).unwrap_or_else(|| {
@@ -98,9 +99,7 @@ impl FleetView<'_> {
         if verdict.reason() == Reason::Leaving && moving.is_some_and(|status| status.has_failed) {
             verdict.set_state(NeedsPerson);
         }
-        if verdict.state() == Working
-            && let Some(note) = self.outdated_note(row)
-        {
+        if let Some(note) = outdated.filter(|_| verdict.state() == Working) {
             verdict.text = format!("{}; {note}", verdict.text);
         }
         if verdict.state() == Done {
@@ -137,7 +136,7 @@ impl FleetView<'_> {
     }
 
     /// Names the hosts of a deployment that are in contact, but count as absent because their agents are outdated.
-    pub(crate) fn outdated_note(self, row: &Deployment) -> Option<String> {
+    fn outdated_note(self, row: &Deployment) -> Option<String> {
         let has_part = |cluster: &Name| {
             let at = (self.tenant.clone(), row.meta.name.clone(), cluster.clone());
             self.state.deployment_clusters.contains(&at)

@@ -31,14 +31,17 @@ impl FleetView<'_> {
             site.as_ref().is_none_or(|site| site == cluster)
                 && state.target(tenant, row, cluster).is_some_and(|part| row.follows_updates(part))
         };
-        let hosts = self.hosts().filter(|host| {
-            host.contact != Contact::Never
-                && state.cluster_of(tenant, &host.meta.name).is_some_and(has_update)
-        });
-        let (old, new): (Vec<_>, Vec<_>) =
-            hosts.partition(|host| host.agent.feature_level < PROBATION_LEVEL);
-        let without = old.first().map(|first| {
-            let more = match old.len() - 1 {
+        // The level comes first, because it needs no look-up.
+        let hosts = |is_old: bool| {
+            self.hosts().filter(move |host| {
+                (host.agent.feature_level < PROBATION_LEVEL) == is_old
+                    && host.contact != Contact::Never
+                    && state.cluster_of(tenant, &host.meta.name).is_some_and(has_update)
+            })
+        };
+        let mut old = hosts(true);
+        let without = old.next().map(|first| {
+            let more = match old.count() {
                 0 => String::new(),
                 more => format!(" and {more} more"),
             };
@@ -47,7 +50,7 @@ impl FleetView<'_> {
                 first.meta.name
             )
         });
-        if new.is_empty() {
+        if hosts(false).next().is_none() {
             return without.map(|text| format!("the update of {name} has {text}"));
         }
         let outcome = match (open.falls_back, &site) {
