@@ -416,3 +416,12 @@ fn chain_resolver(
     let certified = rustls::sign::CertifiedKey::new(chain, bundle.signer());
     Arc::new(rustls::sign::SingleCertAndKey::from(certified))
 }
+
+#[tokio::test]
+async fn handshake_uses_the_cheapest_key_exchange() {
+    let (cluster, (near, far)) = (house("one"), tokio::io::duplex(64 * 1024));
+    let client = dial(cluster.node.trust(), None);
+    let (_served, called) = tokio::join!(accept(far, cluster.client_port()), connect(near, client));
+    let group = called.unwrap().0.get_ref().1.negotiated_key_exchange_group().unwrap().name();
+    assert_eq!(group, rustls::NamedGroup::X25519);
+}
