@@ -207,19 +207,13 @@ pub async fn enrol<F: Network>(
     if config.servers.is_empty() {
         return Err(EnrolError::NoServer);
     }
-    let new_id = |time| {
-        let mut unique = [0; 16];
-        entropy
-            .fill(&mut unique)
-            .map(|()| api::request_id::format(&RequestId::new(time, u128::from_be_bytes(unique))))
-    };
     let mut asked = v1::EnrolRequest {
         token: join.token.to_string(),
         csr_pem: request.request_pem().to_owned(),
         kind: v1::EnrolKind::Agent.into(),
         host: Some(join.host.to_string()),
         server_names: Vec::new(),
-        request_id: new_id(clock.now())?,
+        request_id: new_id(clock.now(), entropy)?,
         serial: config.machine.serial.clone(),
         uuid: config.machine.uuid.clone(),
         ..v1::EnrolRequest::default()
@@ -248,7 +242,7 @@ pub async fn enrol<F: Network>(
                         time.filter(|_| error.reason == Code::RequestExpired.as_str())
                     {
                         // The clock of this machine is wrong, or the approval has taken long.
-                        asked.request_id = new_id(Timestamp(time))?;
+                        asked.request_id = new_id(Timestamp(time), entropy)?;
                         break;
                     } else if !error.is_worth_repeating()
                         && !["", api::reason::WAITING_FOR_APPROVAL].contains(&error.reason.as_str())
@@ -275,6 +269,12 @@ pub async fn enrol<F: Network>(
         sleep(Duration::from_millis(spread(backoff.pause_ms(rounds) * factor, hash))).await;
         rounds += 1;
     }
+}
+
+fn new_id(time: Timestamp, entropy: &dyn Entropy) -> Result<String, identity::EntropyError> {
+    let mut unique = [0; 16];
+    entropy.fill(&mut unique)?;
+    Ok(api::request_id::format(&RequestId::new(time, u128::from_be_bytes(unique))))
 }
 
 /// Asks all servers, each beside the slow ones before it. They get the same request id, so one token is used.

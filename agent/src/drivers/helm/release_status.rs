@@ -207,10 +207,8 @@ impl HelmDriver {
             self.keep_notes(job, &notes)?;
             if let Some(mut exit) = crash.map(|crash| crash.exit()) {
                 exit.message = one_line(&self.kubernetes.hidden.remove(&exit.message));
-                self.keep(
-                    job,
-                    &JobState { phase: GuardPhase::Exited, exit: Some(exit), ..state.clone() },
-                )?;
+                let (phase, exit) = (GuardPhase::Exited, Some(exit));
+                self.keep(job, &JobState { phase, exit, ..state.clone() })?;
             }
         }
         let at = Instant::now();

@@ -232,7 +232,7 @@ mod tests {
         let mut events = node.context.ledger.watch(model::Revision(0)).unwrap();
         let mut found = BTreeSet::new();
         while let Some(event) = events.try_next() {
-            let changes = event.unwrap().changes;
+            let changes = event.unwrap().changes.clone();
             filter.select(&changes);
             let changes = changes.iter().filter(|change| filter.passes_change(change, true));
             found.extend(changes.filter_map(|change| api::resource::format(&change.key)));
