@@ -236,16 +236,18 @@ async fn send(
             .max_decoding_message_size(PEER_BYTES_MAX)
             .max_encoding_message_size(PEER_BYTES_MAX)
     };
-    let open = move |channel, sent| async move {
-        match method {
-            Method::Propose => forward(channel).propose(sent).await,
-            Method::Linearize => forward(channel).linearize(sent).await,
-            _ => raft(channel).append(sent).await,
-        }
-    };
     let answer = match method {
-        Method::Append | Method::Propose | Method::Linearize => {
-            return streams.call((method, body), move |sent| open(channel, sent)).await;
+        Method::Append => {
+            let open = |sent| async move { raft(channel).append(sent).await };
+            return streams.call((method, body), open).await;
+        }
+        Method::Propose => {
+            let open = |sent| async move { forward(channel).propose(sent).await };
+            return streams.call((method, body), open).await;
+        }
+        Method::Linearize => {
+            let open = |sent| async move { forward(channel).linearize(sent).await };
+            return streams.call((method, body), open).await;
         }
         Method::Vote => Box::pin(raft(channel).vote(PeerPayload { payload: body })).await,
         Method::PreVote => Box::pin(raft(channel).pre_vote(PeerPayload { payload: body })).await,
