@@ -113,8 +113,11 @@ fn trusting(pem: &str, system_too: bool) -> Result<ClientConfig, String> {
         if system_too { rustls_native_certs::load_native_certs().certs } else { Vec::new() };
     roots.add_parsable_certificates(system.iter().cloned());
     trusted.extend(system);
-    let builder =
-        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let mut all_groups = Arc::unwrap_or_clone(provider());
+    // Some services accept no other key exchange.
+    all_groups.kx_groups.push(rustls::crypto::ring::kx_group::SECP384R1);
+    let builder = ClientConfig::builder_with_provider(all_groups.into())
+        .with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
     if roots.is_empty() {
         // Plain HTTP works without them.

@@ -366,9 +366,8 @@ fn dialling_config(
 /// Passed to every builder, so that none is installed for the whole process.
 #[expect(deprecated, reason = "the post-quantum provider would bring a second crypto library")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    use ring::kx_group::{SECP256R1, SECP384R1, X25519};
-    // The default begins with P-384, which makes a handshake several times as costly for both ends.
-    let kx_groups = vec![X25519, SECP256R1, SECP384R1];
+    // A server of rustls insists on P-384 if both ends have it, which makes a handshake several times as costly.
+    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
     Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
