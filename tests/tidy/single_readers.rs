@@ -80,6 +80,7 @@ fn background_loops_are_supervised() {
     let known = [
         "node/registry/src/lib.rs",
         "node/core/src/past/rewind.rs",
+        "node/core/src/limits/port_turn.rs",
         "node/core/src/page.rs",
         "node/core/src/port.rs",
         "node/src/alerts/send/mail.rs",
